@@ -13,7 +13,7 @@ export RUSTC_BOOTSTRAP=1
 
 # Maximum input length: realistic, but short enough for some hundred runs per second.
 declare -A input_bytes_max=([condition]=4096 [config]=8192 [rule_file]=16384
-  [output]=4096 [scap]=16384)
+  [dns]=4096 [output]=4096 [scap]=16384)
 
 say() { printf 'fuzz: %s\n' "$*"; }
 
@@ -30,12 +30,12 @@ seed() { # seed TARGET CORPUS
   case $1 in
     scap) find "$data" -name '*.scap' -type f -exec "$root/dev/fuzz-seeds.py" "$2" {} + ;;
     rule_file) find "$data" -name '*.yaml' -type f -size -16k -exec cp -t "$2" {} + ;;
-    condition | config | output) ;;
+    condition | config | dns | output) ;;
   esac
 }
 
 failed=()
-for target in condition config rule_file output scap; do
+for target in condition config dns rule_file output scap; do
   [ $# -eq 0 ] || [[ " $* " == *" $target "* ]] || continue
   case $target in
     config) crate=$root/aggregator/config ;;

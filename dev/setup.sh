@@ -154,6 +154,7 @@ need_packages() {
     need systemd-nspawn systemd-container
     need busybox busybox-static
     need strace strace
+    need dnsmasq dnsmasq-base
     [ -d /var/lib/extrausers ] || missing+=(libnss-extrausers)
     need nc netcat-openbsd
     need socat socat

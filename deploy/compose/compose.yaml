@@ -47,7 +47,8 @@ services:
     cap_drop: [ALL]
     # Add BPF and PERFMON if your Docker knows them: the agent then drops SYS_ADMIN after its start.
     # With SYS_RESOURCE, the agent raises its limit of locked memory, which Linux 5.10 and older apply to BPF maps.
-    cap_add: [SYS_PTRACE, DAC_READ_SEARCH, DAC_OVERRIDE, SYS_ADMIN, SYS_CHROOT, SYS_RESOURCE]
+    # With NET_ADMIN, which it drops after its start, the agent captures DNS.
+    cap_add: [NET_ADMIN, SYS_PTRACE, DAC_READ_SEARCH, DAC_OVERRIDE, SYS_ADMIN, SYS_CHROOT, SYS_RESOURCE]
     security_opt: ["no-new-privileges:true", "apparmor:unconfined", "seccomp:unconfined"]
     environment:
       HOST_ROOT: /host

@@ -29,6 +29,18 @@ capture:
   event_drops: {actions: [log, alert], threshold: 0, rate: 0.1, max_burst: 1}
   # scope: {cgroup: /sys/fs/cgroup/system.slice}    # capture only a part of the machine; or {process_tree: PID}
 
+# DNS queries and answers of all processes, and the names of addresses, see docs/dns.md.
+dns:
+  capture: true
+  resolvers: []                     # servers whose answers may name an address, besides those in resolv.conf
+  resolve_names_in_rules: false     # also resolve the names in rules, as Falco does
+
+# Hashes of programs, and lists of known addresses, domains and hashes, see docs/indicators.md.
+hashes:
+  alert_timeout: 500ms              # how long an alert from warning up may wait for its hashes; 0s: no hashes
+indicators:
+  files: [/etc/tiercel/indicators.d]
+
 # Image, name, labels, mounts and pod of containers. A socket that does not exist is no error.
 containers:
   metadata_timeout: 500ms           # how long the first events of a container may wait for its metadata; 0s: no wait

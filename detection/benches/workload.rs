@@ -150,6 +150,7 @@ fn event(kind: EventKind, process: Arc<Process>, result: i64) -> Event {
         parameters: Parameters::new(),
         fd: None,
         context: EventContext::default(),
+        dns: None,
         path_aliases: Vec::new(),
         details: None,
     }
@@ -245,6 +246,7 @@ fn connect(process: Arc<Process>, address: [u8; 4], port: u16) -> Event {
         local: end([10, 0, 0, 7], 40_000),
         remote: end(address, port),
         connected: true,
+        remote_name: None,
         server_is_local: Some(false),
     };
     let [a, b, c, d] = address;

@@ -18,6 +18,7 @@
 //!   thresholds over several events.
 //! - [`kernel_filter`] describes the events that the kernel need not capture because no rule can
 //!   match them.
+//! - [`indicators`] looks up events in large lists of addresses, domains and hashes.
 //! - [`search`] applies the language of conditions to alerts instead of events.
 
 pub mod condition;
@@ -26,6 +27,7 @@ pub mod engine;
 pub mod event;
 pub mod example;
 pub mod field;
+pub mod indicators;
 pub mod kernel_filter;
 pub mod output;
 mod output_context;
@@ -39,6 +41,6 @@ mod wildcard;
 pub use engine::{Engine, RuleCounter};
 pub use event::{Event, EventKind, KindSet};
 pub use example::FieldMap;
-pub use output_context::{OutputContext, TimeFormat};
+pub use output_context::{AlertFilter, OutputContext, TimeFormat};
 pub use rule::{LoadOptions, LoadReport, Matching, Rule, RuleFile, RuleSet};
 pub use search::matcher::Matcher;

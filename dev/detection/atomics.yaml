@@ -96,6 +96,12 @@
   prepare: ping -i 0.3 -c 600 10.77.0.1 >/dev/null 2>&1 &
   effect: grep -q '5 packets captured' /run/output
   about: [Network reconnaissance tool started, Launch Suspicious Network Tool on Host]
+- id: T1040#2
+  label: alert
+  arguments: {interface: any}
+  prepare: ping -i 0.3 -c 600 10.77.0.1 >/dev/null 2>&1 &
+  effect: grep -q '5 packets captured' /run/output
+  about: [Network reconnaissance tool started, Launch Suspicious Network Tool on Host]
 - id: T1040#13
   label: alert
   prepare: &sniffer gcc -w -o /tmp/t1040_linux_pcapdemo /srv/atomics/T1040/src/linux_pcapdemo.c
@@ -121,7 +127,7 @@
 - id: T1048#4
   label: alert
   effect: grep -q '^DNS dGhp.*google.com' /run/requests
-  about: [Launch Suspicious Network Tool on Host]
+  about: [Data in a DNS name, Launch Suspicious Network Tool on Host]
 - id: T1048.002#2
   label: alert
   effect: grep -q '^POST file.io' /run/requests
@@ -238,9 +244,21 @@
   label: alert
   effect: grep -q FOUND /run/output
   about: [Passwords guessed]
+- id: T1110.001#6
+  label: alert
+  prepare: groupadd wheel; echo '%wheel ALL=(ALL) ALL' >/etc/sudoers.d/wheel
+  # The lines after `su` are meant to be typed into its shell.
+  shell: bash <
+  effect: grep -q 'FOUND.*password123' /run/output
+  about: [Passwords guessed]
 - id: T1110.004#1
   label: alert
   # Each failed login takes seconds, so the test gets only the beginning of its list.
+  prepare: sed -i '13,$d' /srv/atomics/T1110.004/src/credstuffuserpass.txt
+  effect: journalctl --output=cat | grep -q 'Failed password'
+  about: [Logins tried with many passwords]
+- id: T1110.004#3
+  label: alert
   prepare: sed -i '13,$d' /srv/atomics/T1110.004/src/credstuffuserpass.txt
   effect: journalctl --output=cat | grep -q 'Failed password'
   about: [Logins tried with many passwords]
@@ -280,6 +298,9 @@
   label: alert
   effect: grep -q T1546 /home/art/.bash_logout
   about: [Shell start-up file changed, Modify Shell Configuration File]
+- id: T1546.005#4
+  label: alert
+  effect: test -s /tmp/art-fish.txt
 - id: T1546.005#5
   label: alert
   effect: grep -q whoami /tmp/art-fish.txt
@@ -288,6 +309,10 @@
   effect: test -s /tmp/poc.txt
   about: [Start-up file of Python changed]
 - id: T1548.001#5
+  label: alert
+  effect: test -g /tmp/evilBinary
+  about: [Setgid bit set on a file, Set Setuid or Setgid bit]
+- id: T1548.001#6
   label: alert
   effect: test -g /tmp/evilBinary
   about: [Setgid bit set on a file, Set Setuid or Setgid bit]
@@ -323,6 +348,17 @@
   effect: grep -q token /run/output
   about: [Search for keys or passwords, Search Private Keys or Passwords, Find AWS Credentials]
 - id: T1552.004#5
+  label: alert
+  arguments: {search_path: /root}
+  prepare: echo none >.ssh/id_rsa
+  effect: test -e /tmp/art-staging/root/.ssh/id_rsa
+  about:
+    - Search for keys or passwords
+    - Search Private Keys or Passwords
+    - Find AWS Credentials
+    - Personal keys or cloud credentials read by unexpected program
+    - Read ssh information
+- id: T1552.004#6
   label: alert
   arguments: {search_path: /root}
   prepare: echo none >.ssh/id_rsa
@@ -389,6 +425,17 @@
   label: alert
   effect: '! systemctl is-enabled rsyslog'
   about: [Logging or security service stopped]
+- id: T1685#43
+  label: alert
+  shell: bash
+  effect: test ! -s /run/output
+- id: T1685.006#7
+  label: alert
+  prepare: echo entry >/var/log/messages
+  # The test writes zeros until the disk is full.
+  shell: prlimit --fsize=1000000 sh
+  effect: '! grep -q entry /var/log/messages'
+  about: [Login or audit log cleared, Clear Log Activities]
 - id: T1685.006#13
   label: alert
   prepare: echo entry >/var/log/messages
@@ -403,6 +450,9 @@
   prepare: iptables -A INPUT -p tcp --dport 23 -j DROP
   effect: '! iptables -S | grep -q 23'
   about: [Firewall disabled]
+- id: T1690#1
+  label: alert
+  effect: grep -q root /run/output
 - id: T1690#4
   label: alert
   prepare: *history
@@ -415,3 +465,6 @@
 - id: T1690#7
   label: alert
   effect: grep -q 'HISTSIZE is zero' /run/output
+- id: T1690#10
+  label: alert
+  effect: grep -q 'History cache is empty' /run/output

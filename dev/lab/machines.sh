@@ -132,7 +132,7 @@ start_host() { # start_host HOST
   exec_in_group "$1" systemd-nspawn --quiet --directory "$image" --volatile=overlay \
     --machine "$network-$1" --hostname "$1" --register=no --keep-unit --console=pipe \
     --network-namespace-path "/run/netns/$network-$1" --resolv-conf=off \
-    --capability=CAP_BPF,CAP_PERFMON \
+    --capability=CAP_BPF,CAP_PERFMON,CAP_NET_ADMIN \
     --system-call-filter='bpf perf_event_open fanotify_init fanotify_mark' \
     --bind-ro "$bin/tiercel-agent:/usr/bin/tiercel-agent" \
     --boot >"$lab/log/$1.log" 2>&1 &

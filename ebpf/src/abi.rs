@@ -398,6 +398,21 @@ structures! {
         made: u32,
     }
 
+    /// A DNS message that a process has sent or received.
+    DnsRecord = "dns_record", 88 bytes {
+        /// Header of the task that has directed the socket to the server.
+        header: RecordHeader,
+        /// An IPv6 address, or an IPv4 address that is mapped to one.
+        server: [u8; 16],
+        /// The data of the packet. Over TCP it usually begins with the length of the message.
+        message: Span,
+        /// Inode number of the socket's network namespace.
+        net_namespace: u32,
+        /// `DNS_*` bits.
+        flags: u32,
+        padding: u32,
+    }
+
     /// How a system call is recorded: the positions of its arguments, `ARGUMENT_NONE` for missing
     /// ones.
     CallPlan = "call_plan", 20 bytes {
@@ -555,6 +570,16 @@ pub const RECORD_SCALAR: u16 = 8;
 pub const RECORD_PATH_CHANGE: u16 = 9;
 /// [`RecordHeader::kind`] of a [`CgroupRecord`].
 pub const RECORD_CGROUP: u16 = 10;
+/// [`RecordHeader::kind`] of a [`DnsRecord`].
+pub const RECORD_DNS: u16 = 11;
+
+/// [`DnsRecord::flags`]: the process has received the message. Otherwise it has sent it.
+pub const DNS_ANSWER: u32 = 1;
+/// [`DnsRecord::flags`]: the message was sent over TCP, and not over UDP.
+pub const DNS_OVER_TCP: u32 = 2;
+
+/// The entry of the map `counters` for the programs of DNS. All other programs have the entry 0.
+pub const COUNTERS_OF_DNS: u32 = 1;
 
 /// [`RecordHeader::flags`]: the call used the 32-bit system call table.
 pub const HEADER_COMPAT: u8 = 1;

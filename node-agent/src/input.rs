@@ -14,11 +14,13 @@ use crate::capture::{
     CapabilityMatrix, HookState, KernelOptions, KernelSource, NoEvents, RequiredSyscalls, Source,
 };
 use crate::clock::{boot_ns, now};
-use crate::containers::{ContainerOptions, Lookups};
+use crate::config::Config;
+use crate::containers::Lookups;
 use crate::enrich::name_service::NameService;
 use crate::enrich::{self, Enricher, HostRecording, LinuxHost, OnDemandState, Snapshot};
 use crate::helper::Supervisor;
 use crate::recording::Recording;
+use crate::self_protection::privileges::PrivilegedThread;
 
 /// A source with the state of the machine that its events come from.
 pub struct Input {
@@ -44,14 +46,14 @@ impl std::fmt::Debug for Input {
 }
 
 impl Input {
-    /// Captures the events of this machine. `node_name` is the host name in alerts.
+    /// Captures the events of this machine. With `dns_thread`, DNS is captured too.
     ///
     /// # Errors
     /// If the BPF programs cannot be loaded, or /proc cannot be read.
     pub fn live(
         options: &KernelOptions,
-        containers: &ContainerOptions,
-        node_name: &str,
+        config: &Config,
+        dns_thread: Option<PrivilegedThread>,
     ) -> anyhow::Result<Self> {
         // The kernel filter depends on containers, so it is enabled only at the end of this
         // function, when the existing containers are known.
@@ -61,13 +63,19 @@ impl Input {
         };
         // The hooks are attached before /proc is read, so that no new process is missed.
         let mut source = KernelSource::open(&unfiltered)?;
+        if let Some(thread) = dns_thread {
+            source = thread.run(move || {
+                source.capture_dns();
+                source
+            });
+        }
         info!(
             direct_reads = source.has_direct_reads(),
             "loaded BPF programs"
         );
         log_hooks(source.capabilities());
 
-        let runtimes = Lookups::start(containers.clone())
+        let runtimes = Lookups::start(config.containers.clone())
             .context("failed to start container metadata lookups")?;
         let host = if options.syscalls.has_environment() {
             LinuxHost::new()
@@ -88,6 +96,8 @@ impl Input {
         let host_state = Some(Arc::new(OnDemandState::default()));
         let enrich_options = enrich::Options {
             host_state,
+            resolves_names_in_rules: config.dns.resolve_names_in_rules,
+            further_resolvers: config.dns.resolvers.clone(),
             name_service: NameService::get(),
             supervisor_pid: Supervisor::get().map(|supervisor| supervisor.pid),
             ..enrich::Options::for_scope(&options.scope)
@@ -103,7 +113,7 @@ impl Input {
         Ok(Self {
             source: Box::new(source),
             enricher,
-            context: local_context(node_name),
+            context: local_context(&config.node_name),
             engine_name: "tiercel_ebpf",
             boot_ns: snapshot.boot_offset_ns,
             self_protection,
@@ -179,7 +189,7 @@ fn log_hooks(capabilities: &CapabilityMatrix) {
             HookState::Unsupported(reason) => {
                 warn!(
                     hook = hook.name,
-                    purpose, reason, "kernel does not support hook"
+                    purpose, reason, "hook is not available on this node"
                 )
             }
             HookState::Failed(reason) => {

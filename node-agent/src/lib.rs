@@ -13,8 +13,9 @@
 //! 4. [`outputs`] writes the alerts locally. [`uplink`] stores them in a spool on disk and sends
 //!    them until the cluster has acked them.
 //!
-//! Around this pipeline, [`config`] validates `agent.yaml`, [`rules`] loads and reloads the rules,
-//! [`self_protection`] reports attacks on the agent, and [`status`] serves health and metrics.
+//! Around this pipeline, [`config`] validates `agent.yaml`, [`rules`] and [`indicators`] load and
+//! reload what events are tested against, [`self_protection`] reports attacks on the agent, and
+//! [`status`] serves health and metrics.
 //!
 //! Start reading at [`app::run`], which builds, starts and stops all of these parts. [`replay`] is
 //! the same pipeline in a few lines, for capture files. The command line is in `main.rs`.
@@ -29,6 +30,7 @@ pub mod enrich;
 pub mod health;
 pub mod helper;
 pub mod host_files;
+pub mod indicators;
 pub mod input;
 pub mod internal_alert;
 pub mod kubernetes_audit;

@@ -9,6 +9,7 @@ use base64::prelude::{BASE64_STANDARD, Engine as _};
 use flate2::Compression;
 use flate2::read::{GzDecoder, GzEncoder};
 use prost::Message as _;
+use prost::bytes::Bytes;
 use ring::rand::{SecureRandom as _, SystemRandom};
 use ring::signature::{ED25519, Ed25519KeyPair, KeyPair as _, UnparsedPublicKey};
 use rustls_pki_types::PrivatePkcs8KeyDer;
@@ -53,11 +54,11 @@ pub enum BundleError {
     PublicKey,
 }
 
-/// The private key that signs bundles.
+/// The private key that signs bundles and exceptions.
 #[derive(Debug)]
 pub struct SigningKey(Ed25519KeyPair);
 
-/// The key that verifies bundles. Its text is Base64.
+/// The key that verifies bundles and exceptions. Its text is Base64.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct PublicKey([u8; 32]);
 
@@ -94,7 +95,7 @@ impl SigningKey {
     /// Adds the public key to a bundle, compresses it and signs it.
     pub fn sign(&self, bundle: Bundle) -> Result<SignedBundle, BundleError> {
         let encoded = Bundle {
-            public_key: self.public_key().0.to_vec().into(),
+            public_key: self.public_key().to_bytes(),
             ..bundle
         }
         .encode_to_vec();
@@ -107,11 +108,33 @@ impl SigningKey {
             return Err(BundleError::TooLarge);
         }
 
-        let signature = self.0.sign(&[PURPOSE, &content].concat());
         Ok(SignedBundle {
+            signature: self.signature_of(PURPOSE, &content),
             content: content.into(),
-            signature: signature.as_ref().to_vec().into(),
         })
+    }
+
+    /// Signs some content together with the text that names its purpose.
+    pub(crate) fn signature_of(&self, purpose: &[u8], content: &[u8]) -> Bytes {
+        Bytes::copy_from_slice(self.0.sign(&[purpose, content].concat()).as_ref())
+    }
+}
+
+impl PublicKey {
+    pub(crate) fn from_bytes(bytes: &[u8]) -> Option<Self> {
+        bytes.try_into().ok().map(Self)
+    }
+
+    pub(crate) fn to_bytes(self) -> Bytes {
+        Bytes::copy_from_slice(&self.0)
+    }
+
+    /// Returns whether a signature is that of this key for this purpose and content.
+    pub(crate) fn has_signed(&self, purpose: &[u8], content: &[u8], signature: &[u8]) -> bool {
+        let message = [purpose, content].concat();
+        UnparsedPublicKey::new(&ED25519, self.0)
+            .verify(&message, signature)
+            .is_ok()
     }
 }
 
@@ -130,16 +153,10 @@ impl SignedBundle {
         }
 
         let bundle = Bundle::decode(&*encoded).map_err(|_| BundleError::Damaged)?;
-        let key = PublicKey(
-            (*bundle.public_key)
-                .try_into()
-                .map_err(|_| BundleError::Damaged)?,
-        );
-
-        let message = [PURPOSE, &self.content].concat();
-        UnparsedPublicKey::new(&ED25519, key.0)
-            .verify(&message, &self.signature)
-            .map_err(|_| BundleError::Signature)?;
+        let key = PublicKey::from_bytes(&bundle.public_key).ok_or(BundleError::Damaged)?;
+        if !key.has_signed(PURPOSE, &self.content, &self.signature) {
+            return Err(BundleError::Signature);
+        }
         Ok((bundle, key))
     }
 }

@@ -12,6 +12,7 @@ pub mod bundle;
 pub mod convert;
 pub mod envelope;
 pub mod error;
+pub mod exception;
 mod truncate;
 pub mod view;
 

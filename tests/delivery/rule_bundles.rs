@@ -313,6 +313,114 @@ fn push_removes_rules_only_when_told_to() {
     detect(&agent, "Second", &scope);
 }
 
+/// Both agents see the same processes, and have the rules `Backup` and `Local` in their own files.
+#[test]
+fn signed_exception_is_a_layer_over_the_rules_of_its_hosts() {
+    if let Some(reason) = missing_kernel_support() {
+        return skip(
+            "signed_exception_is_a_layer_over_the_rules_of_its_hosts",
+            &reason,
+        );
+    }
+    let scope = Scope::create("exceptions").unwrap();
+    let mut fleet = Fleet::start("exceptions", 1);
+    fleet.run(
+        "rule Backup 'evt.type = execve and evt.res = SUCCESS and proc.args = Backup' |
+           sed 's/output: o/output: run %proc.exepath %proc.cmdline/; s/INFO/WARNING/' >> local.yaml",
+    );
+    let mut web = fleet.agent("web", 0, json!({}), &scope);
+    let database = fleet.agent("database", 0, json!({}), &scope);
+    let first_of = |list: &str, filter: &str| {
+        let path = format!("/api/v1/{list}?{filter}");
+        let first = || fleet.cluster.get(0, &path).ok()?[list].get(0).cloned();
+        wait_for(list, LIMIT, first).unwrap()
+    };
+
+    // Runs the backup once, and waits until both agents have reported or excluded it.
+    let excluded = |agent: &Agent| {
+        metric_sum(
+            &agent.metrics().unwrap(),
+            "tiercel_agent_alerts_excepted_total",
+        )
+    };
+    let new_alerts = |agents: [&Agent; 2]| {
+        let counts = || agents.map(|agent| (count_alerts(agent, "Backup"), excluded(agent)));
+        let before = counts();
+        scope
+            .command(Path::new("env"))
+            .arg("Backup")
+            .output()
+            .unwrap();
+        let have_decided =
+            || Some(counts()).filter(|now| now[0] != before[0] && now[1] != before[1]);
+        let after = wait_for("the backup", LIMIT, have_decided).unwrap();
+        [after[0].0 - before[0].0, after[1].0 - before[1].0]
+    };
+
+    // An analyst resolves the incident of `web` as expected, and proposes an exception for that host.
+    assert_eq!(new_alerts([&web, &database]), [1, 1]);
+    let incident = first_of("incidents", "hostname=web&rule=Backup");
+    let id = incident["id"].as_str().unwrap();
+    fleet.run(&format!(
+        "tiercelctl incidents resolve {id} --classification benign"
+    ));
+    let finding = first_of("findings", "hostname=web&rule=Backup");
+    let proposal = json!({
+        "fingerprints": [finding["fingerprint"]], "hosts": ["web"], "reason": "our backup",
+        "expires_at": "2100-01-01T00:00:00.123Z",
+    });
+    let proposed = fleet
+        .cluster
+        .post(0, "/api/v1/exceptions", &proposal)
+        .unwrap();
+    let id = proposed["id"].as_str().unwrap();
+
+    // Nothing is signed unseen. With another key, the exception is not in force, and the agent says why.
+    fleet.check("tiercelctl rules exceptions sign", "no accepted exception");
+    fleet.run(&format!(
+        "tiercelctl rules exceptions accept {id}; tiercelctl rules keygen other.key
+         ! tiercelctl rules exceptions sign < /dev/null || exit 1
+         echo y | tiercelctl rules exceptions sign --signing-key other.key"
+    ));
+    let wait_for_output = |command: &str, text: &str| {
+        let has_text = || fleet.run(command).contains(text).then_some(());
+        assert!(
+            wait_for(text, LIMIT, has_text).is_ok(),
+            "{}",
+            fleet.run(command)
+        );
+    };
+    let list = "tiercelctl rules exceptions list";
+    wait_for_output(
+        "tiercelctl agents list -o json",
+        "is not in `rules.public_keys`",
+    );
+    fleet.check(list, "0 of 1");
+
+    fleet.check(
+        "tiercelctl rules exceptions sign --again --yes",
+        "env Backup",
+    );
+    wait_for_output(list, "1 of 1");
+    println!("{}", fleet.run(list));
+
+    assert_eq!(new_alerts([&web, &database]), [0, 1]);
+    detect(&web, "Local", &scope);
+    assert_eq!(
+        count_alerts(&web, "Tiercel internal: exceptions changed"),
+        1
+    );
+
+    // The exception outlasts a restart while the cluster is down, and ends when it is removed.
+    fleet.cluster.node_mut(0).kill().unwrap();
+    web.kill().and_then(|()| web.restart()).unwrap();
+    assert_eq!(new_alerts([&web, &database]), [0, 1]);
+    fleet.cluster.node_mut(0).restart().unwrap();
+    fleet.cluster.wait_until_ready(0, LIMIT).unwrap();
+    fleet.run(&format!("tiercelctl rules exceptions remove {id}"));
+    detect(&web, "Backup", &scope);
+}
+
 /// `fleet.check` runs shell commands and expects a text in their output; `!` expects a failure. The
 /// shell function `rule NAME [CONDITION [KEYS]]` prints a rule.
 #[test]

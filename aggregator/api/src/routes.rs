@@ -326,6 +326,13 @@ fn rules() -> Vec<Endpoint> {
             exceptions::accept,
         ),
         route(
+            POST,
+            "/exceptions/{id}/sign",
+            "Sign exception",
+            ManageRules,
+            exceptions::sign,
+        ),
+        route(
             DELETE,
             "/exceptions/{id}",
             "Remove exception",

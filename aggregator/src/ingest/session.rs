@@ -381,7 +381,8 @@ fn count(submitter: &AlertSubmitter, answer: &Answer) {
             v1::forward_response::Kind::Retry(_)
             | v1::forward_response::Kind::Members(_)
             | v1::forward_response::Kind::SendRules(_)
-            | v1::forward_response::Kind::UseBundle(_),
+            | v1::forward_response::Kind::UseBundle(_)
+            | v1::forward_response::Kind::UseExceptions(_),
         )
         | None => add(&counts.deferred, 1),
     }

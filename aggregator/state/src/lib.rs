@@ -78,6 +78,9 @@ pub use fleet::agents::{
     Agent, AgentChange, AgentReport, AgentState, AgentUpdate, AgentUpdates, Agents, EventRates,
     HeartbeatReport,
 };
+pub use fleet::exceptions::{
+    Exception, ExceptionChange, ExceptionField, ExceptionSignature, Exceptions, Reach,
+};
 pub use fleet::revocations::{NewRevocation, Revocation, Revocations};
 pub use fleet::rule_bundles::{
     Bundle, BundleChange, BundleReport, BundleResult, Rollout, RuleBundles, Stage,
@@ -98,7 +101,6 @@ pub use time::{UnixMillis, rfc3339};
 pub use triage::decision::{
     Classification, Decision, IncidentEvent, IncidentStatus, LogEntry, SeenIncident,
 };
-pub use triage::exceptions::{Exception, ExceptionChange, ExceptionField};
 pub use triage::incident::{Contributor, Incident, IncidentRule, Place};
 pub use triage::notes::{Note, NoteSubject};
 pub use triage::views::View;

@@ -44,7 +44,7 @@ agent:
     capabilities:
       drop: [ALL]
       # docs/kubernetes.md says what each capability is for. Only Linux 5.10 and older need SYS_RESOURCE.
-      add: [BPF, PERFMON, SYS_PTRACE, DAC_READ_SEARCH, DAC_OVERRIDE, SYS_CHROOT, SYS_RESOURCE]
+      add: [BPF, PERFMON, NET_ADMIN, SYS_PTRACE, DAC_READ_SEARCH, DAC_OVERRIDE, SYS_CHROOT, SYS_RESOURCE]
     # Other types of SELinux, and the default profile of AppArmor, deny access to the host.
     seLinuxOptions: {type: spc_t}
     appArmorProfile: {type: Unconfined}

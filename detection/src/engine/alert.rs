@@ -97,13 +97,6 @@ pub(super) fn add_context(alert: &mut Alert, event: &Event, context: &OutputCont
     }
 }
 
-/// Inserts a field into the sorted fields of an alert, unless the alert already has that field.
 fn add_field(alert: &mut Alert, id: FieldId, value: FieldValue) {
-    let name = id.field().name;
-    let found = alert
-        .fields
-        .binary_search_by(|(known, _)| (**known).cmp(name));
-    if let Err(place) = found {
-        alert.fields.insert(place, (name.into(), value));
-    }
+    alert.add_field(id.field().name, value);
 }

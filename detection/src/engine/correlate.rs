@@ -24,24 +24,34 @@ pub(super) fn correlator(rules: &RuleSet, is_wanted: impl Fn(usize) -> bool) -> 
     )
 }
 
-/// Returns the alerts for the matches, and then those for the evictions.
+/// Returns the alerts for the matches, except those that the filter of the context excludes.
 pub(super) fn alerts<F: Fields>(
     matches: Vec<Match>,
-    evictions: Vec<Eviction>,
     names: &[F],
     rules: &RuleSet,
     context: &OutputContext,
     counters: &mut [RuleCounter],
 ) -> impl Iterator<Item = Alert> {
-    let matches = matches.into_iter().map(move |found| {
+    matches.into_iter().filter_map(move |found| {
         let Hit { rule, name, .. } = found.hit;
+        let raised = alert(&rules.rules()[rule], &names[name], values(found), context);
+        if context.excludes(&raised) {
+            return None;
+        }
         counters[rule].matches += 1;
-        alert(&rules.rules()[rule], &names[name], values(found), context)
-    });
-    let evictions = evictions
+        Some(raised)
+    })
+}
+
+/// Returns the alerts about partial matches that were evicted to make room for this event.
+pub(super) fn eviction_alerts(
+    evictions: Vec<Eviction>,
+    event: &impl Fields,
+    context: &OutputContext,
+) -> impl Iterator<Item = Alert> {
+    evictions
         .into_iter()
-        .map(|eviction| state_full(eviction, names[0].time(), context));
-    matches.chain(evictions)
+        .map(|eviction| state_full(eviction, event.time(), context))
 }
 
 /// Returns the fields that a match adds to its alert: `correlation.*` and the stored fields of

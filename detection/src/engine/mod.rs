@@ -168,15 +168,12 @@ impl Engine {
         correlator.advance(EventSource::Syscall, since_boot_ns);
         let (matches, evictions) = correlator.correlate(hits, &names);
 
-        // The alerts for matches are appended before those for evictions. Only the alerts for
-        // matches concern the event's process.
-        let about_event = alerts.len()..alerts.len() + matches.len();
-        alerts.extend(correlate::alerts(
-            matches, evictions, &names, rules, context, counters,
-        ));
-        for alert in &mut alerts[about_event] {
-            add_context(alert, event, context);
+        // Only the alerts for matches concern the event's process.
+        for mut alert in correlate::alerts(matches, &names, rules, context, counters) {
+            add_context(&mut alert, event, context);
+            alerts.push(alert);
         }
+        alerts.extend(correlate::eviction_alerts(evictions, &names[0], context));
     }
 
     /// Takes over the partial matches of the previous engine, for the correlations whose time,
@@ -235,9 +232,8 @@ impl Engine {
 
         let names = std::slice::from_ref(fields);
         let (matches, evictions) = correlator.correlate(&scratch.hits, names);
-        alerts.extend(correlate::alerts(
-            matches, evictions, names, rules, context, counters,
-        ));
+        alerts.extend(correlate::alerts(matches, names, rules, context, counters));
+        alerts.extend(correlate::eviction_alerts(evictions, fields, context));
     }
 
     /// Reorders tests by cost and selectivity, measured with the events so far.
@@ -418,14 +414,15 @@ impl<'a> Round<'a> {
                     hits.push(Hit { rule, step, name });
                 }
             } else if !fired.contains(&rule) {
+                let raised = alert(&self.rules.rules()[rule], fields, Vec::new(), self.context);
+                // An excluded alert must hide neither a later rule nor another name of the file.
+                if self.context.excludes(&raised) {
+                    continue;
+                }
+
                 fired.push(rule);
                 self.counters[rule].matches += 1;
-                alerts.push(alert(
-                    &self.rules.rules()[rule],
-                    fields,
-                    Vec::new(),
-                    self.context,
-                ));
+                alerts.push(raised);
             }
 
             if !entry.is_independent && self.rules.matching() == Matching::First {

@@ -134,6 +134,7 @@ pub(crate) fn event(kind: EventKind, process: Process, parents: &[&str]) -> Even
         parameters: Parameters::new(),
         fd: None,
         context: EventContext::default(),
+        dns: None,
         path_aliases: Vec::new(),
         details: None,
     }
@@ -513,6 +514,7 @@ fn addresses_and_ports_of_both_ends_are_compared() {
         local: end([10, 0, 0, 1], 4000),
         remote: end([1, 1, 1, 1], 443),
         connected: true,
+        remote_name: None,
         server_is_local: None,
     };
     let mut event = event(kinds::CONNECT, process("curl", "/usr/bin/curl", &[]), &[]);

@@ -8,6 +8,15 @@ use tiercel_alert::{Text, Timestamp};
 
 use super::{Event, FdKind};
 
+/// The entry of a list of indicators that an event matches.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct IndicatorMatch {
+    /// The name of the list.
+    pub list: Text,
+    /// The entry: an address, a network, a domain or a hash.
+    pub value: String,
+}
+
 /// The position of an event in its stream, and access to the host.
 #[derive(Debug, Clone, Default)]
 pub struct EventContext {
@@ -45,6 +54,18 @@ pub struct Resources {
     pub fd_limit: i64,
 }
 
+/// A file of a process that can be hashed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+pub enum HashedFile {
+    Executable,
+    /// The file in `proc.script`.
+    Script,
+}
+
+impl HashedFile {
+    pub const ALL: [Self; 2] = [Self::Executable, Self::Script];
+}
+
 /// Current state of the host, read while an event is evaluated; it can be newer than the event. All
 /// methods return `None` if the process has exited, even if its PID was reused.
 pub trait HostState: std::fmt::Debug + Send + Sync {
@@ -60,8 +81,15 @@ pub trait HostState: std::fmt::Debug + Send + Sync {
     /// Returns kind and name of a descriptor (`proc.stdin.name`, ...).
     fn descriptor(&self, event: &Event, number: u32) -> Option<(FdKind, Text)>;
 
-    /// Returns the host names in rules that resolve to the address (`fd.sip.name`, ...). Never
-    /// blocks.
+    /// Returns the SHA-256 of a file of the process in hexadecimal digits, if it is known by now.
+    /// Never blocks.
+    fn sha256(&self, event: &Event, file: HashedFile) -> Option<Text>;
+
+    /// Returns the entry in the lists of indicators that the event matches (`indicator.*`).
+    fn indicator(&self, event: &Event) -> Option<IndicatorMatch>;
+
+    /// Returns the host names in rules that resolve to the address (`fd.sip.name`, ...), if the
+    /// agent resolves these names itself. Never blocks.
     fn names_of(&self, address: IpAddr) -> Option<Arc<[Text]>>;
 
     /// Returns whether a call of another method of this trait has timed out for the event, on the

@@ -158,6 +158,8 @@ pub struct Socket {
     pub local: Option<Endpoint>,
     /// The remote end, as the kernel has it; `None` for bound and listening sockets.
     pub remote: Option<Endpoint>,
+    /// The name for which DNS has returned the remote address (`fd.rip.name`).
+    pub remote_name: Option<Text>,
     /// Whether the server's address belongs to this host (`fd.is_server`). This is `None` if the
     /// addresses of the host are unknown, and the field is then derived from the role.
     pub server_is_local: Option<bool>,

@@ -1,8 +1,8 @@
 //! Event kinds: the values of `evt.type`.
 //!
-//! The table contains every event of Falco's schema 4.5 and every system call of x86-64. A rule
-//! with another event type is invalid, while a rule with an event type that is not captured only
-//! causes a warning.
+//! The table contains every event of Falco's schema 4.5, every system call of x86-64, and the
+//! events of DNS. A rule with another event type is invalid, while a rule with an event type that
+//! is not captured only causes a warning.
 
 /// The kind of an event: an index into the table of names.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
@@ -86,7 +86,8 @@ kinds! {
     CLOCK_GETTIME "clock_gettime", CLOCK_NANOSLEEP "clock_nanosleep", CLOCK_SETTIME "clock_settime", CLONE "clone",
     CLONE3 "clone3", CLOSE "close", CLOSE_RANGE "close_range", CONNECT "connect", CONTAINER "container",
     COPY_FILE_RANGE "copy_file_range", CPU_HOTPLUG "cpu_hotplug", CREAT "creat", CREATE_MODULE "create_module",
-    DELETE_MODULE "delete_module", DROP "drop", DUP "dup", DUP2 "dup2", DUP3 "dup3", EPOLL_CREATE "epoll_create",
+    DELETE_MODULE "delete_module", DNS "dns", DNS_QUERY "dns_query", DROP "drop", DUP "dup", DUP2 "dup2", DUP3 "dup3",
+    EPOLL_CREATE "epoll_create",
     EPOLL_CREATE1 "epoll_create1", EPOLL_CTL "epoll_ctl", EPOLL_CTL_OLD "epoll_ctl_old", EPOLL_PWAIT "epoll_pwait",
     EPOLL_PWAIT2 "epoll_pwait2", EPOLL_WAIT "epoll_wait", EPOLL_WAIT_OLD "epoll_wait_old", EVENTFD "eventfd",
     EVENTFD2 "eventfd2", EXECVE "execve", EXECVEAT "execveat", EXIT "exit", EXIT_GROUP "exit_group",

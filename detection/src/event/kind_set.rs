@@ -5,7 +5,7 @@ use super::EventKind;
 const WORDS: usize = EventKind::COUNT.div_ceil(64);
 
 /// A set of event kinds as a bitmap.
-#[derive(Clone, Copy, PartialEq, Eq, Hash)]
+#[derive(Clone, Copy, Default, PartialEq, Eq, Hash)]
 pub struct KindSet([u64; WORDS]);
 
 impl KindSet {

@@ -8,6 +8,7 @@ mod audit_event;
 mod capture_details;
 pub mod cgroup;
 mod context;
+mod dns;
 mod fd;
 pub mod flags;
 mod kind;
@@ -27,7 +28,8 @@ use tiercel_alert::{Text, Timestamp};
 
 pub use audit_event::AuditEvent;
 pub use capture_details::{CaptureDetails, Polled};
-pub use context::{EventContext, HostState, Resources};
+pub use context::{EventContext, HashedFile, HostState, IndicatorMatch, Resources};
+pub use dns::{DnsMessage, DnsPacket};
 pub use fd::{Endpoint, FdKind, FileDescriptor, L4Protocol, Role, Socket};
 pub use kind::{EventKind, kinds};
 pub use kind_set::KindSet;
@@ -101,6 +103,8 @@ pub struct Event {
     pub parameters: Parameters,
     /// The descriptor that the event created or used (`fd.*`).
     pub fd: Option<FileDescriptor>,
+    /// The message of an event of the type `dns` or `dns_query` (`dns.*`).
+    pub dns: Option<Box<DnsMessage>>,
     /// Other forms of the paths of a call that changes files by name. Rules are evaluated for each.
     pub path_aliases: Vec<PathAlias>,
     /// Position in the event stream, and access to the host.

@@ -266,6 +266,8 @@ pub struct Process {
     pub pid_namespace: u32,
     /// Inode number of the mount namespace.
     pub mount_namespace: u32,
+    /// Inode number of the network namespace.
+    pub net_namespace: u32,
     /// Path of the cgroup.
     pub cgroup: Text,
     /// The container of the process; `None` for processes of the host.

@@ -131,7 +131,7 @@ const fn row(
 use ParameterType::*;
 
 #[rustfmt::skip]
-const ROWS: [Schema; 180] = [
+const ROWS: [Schema; 182] = [
     row("accept", "net", SYSCALL | FD, &[("fd", Signed), ("tuple", Opaque), ("queuepct", Unsigned), ("queuelen", Unsigned), ("queuemax", Unsigned)]),
     row("accept4", "net", SYSCALL | FD, &[("fd", Signed), ("tuple", Opaque), ("queuepct", Unsigned), ("queuelen", Unsigned), ("queuemax", Unsigned), ("flags", Signed)]),
     row("access", "file", SYSCALL, &[("res", Signed), ("name", Text), ("mode", Unsigned)]),
@@ -154,6 +154,8 @@ const ROWS: [Schema; 180] = [
     row("cpu_hotplug", "system", 0, &[("cpu", Unsigned), ("action", Unsigned)]),
     row("creat", "file", SYSCALL | FD, &[("fd", Signed), ("name", Text), ("mode", Unsigned), ("dev", Unsigned), ("ino", Unsigned), ("creat_flags", Unsigned)]),
     row("delete_module", "other", SYSCALL, &[("res", Signed), ("name", Text), ("flags", Unsigned)]),
+    row("dns", "net", 0, &[("name", Text), ("type", Text), ("rcode", Text)]),
+    row("dns_query", "net", 0, &[("name", Text), ("type", Text)]),
     row("drop", "internal", 0, &[("ratio", Unsigned)]),
     row("dup", "IO-other", SYSCALL | FD, &[("res", Signed), ("oldfd", Signed)]),
     row("dup2", "IO-other", SYSCALL | FD, &[("res", Signed), ("oldfd", Signed), ("newfd", Signed)]),

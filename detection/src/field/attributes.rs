@@ -14,6 +14,10 @@ pub enum Class {
     Origin,
     /// File descriptors and sockets.
     Descriptor,
+    /// DNS queries and answers.
+    Dns,
+    /// Matches in lists of indicators.
+    Indicator,
     /// Path arguments of system calls.
     Path,
     /// Descriptors in a `poll` call.
@@ -38,6 +42,8 @@ impl Class {
             Self::Group => "groups",
             Self::Origin => "origins of processes outside containers",
             Self::Descriptor => "file descriptors and sockets",
+            Self::Dns => "DNS queries and answers",
+            Self::Indicator => "lists of indicators",
             Self::Path => "paths of system calls",
             Self::Poll => "descriptors in a poll call",
             Self::Container => "containers and pods",

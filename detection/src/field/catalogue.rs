@@ -28,8 +28,10 @@ impl FieldId {
 
     /// Returns whether the field describes the standard streams of the process.
     pub fn is_about_streams(self) -> bool {
-        matches!(self, Self::FdTypes | Self::ProcScript | Self::ProcProgram)
-            || self.field().name.starts_with("proc.std")
+        matches!(
+            self,
+            Self::FdTypes | Self::ProcScript | Self::ProcScriptSha256 | Self::ProcProgram
+        ) || self.field().name.starts_with("proc.std")
     }
 
     /// Returns the row of the field in the catalogue.
@@ -43,6 +45,11 @@ impl FieldId {
             self,
             Self::FdCipName | Self::FdSipName | Self::FdLipName | Self::FdRipName
         )
+    }
+
+    /// Returns whether the value is the hash of a file.
+    pub fn is_hash(self) -> bool {
+        matches!(self, Self::ProcExeSha256 | Self::ProcScriptSha256)
     }
 
     /// Returns all fields, sorted by name.
@@ -113,6 +120,14 @@ fields! {
     ContainerReadinessProbe "container.readiness_probe": Container Text "CHARBUF" None [NEVER] "not reported by container runtimes";
     ContainerStartTs "container.start_ts": Container AbsoluteTime "ABSTIME" None [] "start time of the first process in the PID namespace, nanoseconds since the epoch";
     ContainerType "container.type": Container Text "CHARBUF" None [] "container engine: docker, podman, cri-o, containerd, lxc, ...; host outside containers";
+    DnsAddresses "dns.addresses": Dns Text "CHARBUF" None [LIST] "IPv4 and IPv6 addresses in an answer, also those behind a CNAME";
+    DnsDomain "dns.domain": Dns Text "CHARBUF" None [] "last two labels of dns.name, or three below a suffix such as co.uk";
+    DnsIsRepeated "dns.is_repeated": Dns Bool "BOOL" None [] "whether another process has asked for the same name in the ten seconds before this query, as a client of a resolver does";
+    DnsName "dns.name": Dns Text "CHARBUF" None [] "name in the question, in lower case and without the final dot; unusual bytes are written as in zone files";
+    DnsRcode "dns.rcode": Dns Text "CHARBUF" None [] "result of an answer: NOERROR, NXDOMAIN, SERVFAIL, REFUSED, ...";
+    DnsServer "dns.server": Dns Address "IPADDR" None [] "address of the server";
+    DnsServerIsConfigured "dns.server.is_configured": Dns Bool "BOOL" None [] "whether the server is in the resolv.conf of the host or container, or in dns.resolvers of the agent";
+    DnsType "dns.type": Dns Text "CHARBUF" None [] "type in the question: A, AAAA, TXT, ..., or TYPE and a number";
     EvtAbspath "evt.abspath": Event Text "CHARBUF" Required [] "absolute path argument; .src and .dst select one of two";
     EvtArg "evt.arg": Event Text "CHARBUF" Required [] "a parameter by name (evt.arg.flags) or index (evt.arg[1]) as text, resolved if possible";
     EvtArgs "evt.args": Event Text "CHARBUF" None [] "all parameters as name=value, with the resolved value in parentheses";
@@ -192,7 +207,7 @@ fields! {
     EvtVia "evt.via": Event Text "CHARBUF" None [] "kernel interface: syscall, io_uring or compat (32-bit)";
     EvtWaitLatency "evt.wait_latency": Event RelativeTime "RELTIME" None [DEPRECATED NEVER] "see evt.latency";
     FdCip "fd.cip": Descriptor Address "IPADDR" None [] "client address";
-    FdCipName "fd.cip.name": Descriptor Text "CHARBUF" None [NO_RIGHT NO_TRANSFORM LATE] "host name of the client address";
+    FdCipName "fd.cip.name": Descriptor Text "CHARBUF" None [NO_RIGHT NO_TRANSFORM] "name for which DNS has returned the client address";
     FdCnet "fd.cnet": Descriptor Network "IPNET" None [NO_RIGHT NO_TRANSFORM] "whether the client address is in a network";
     FdConnected "fd.connected": Descriptor Bool "BOOL" None [] "whether the socket is connected or connecting";
     FdContainerdirectory "fd.containerdirectory": Descriptor Text "CHARBUF" None [] "container ID, a colon and fd.directory";
@@ -211,7 +226,7 @@ fields! {
     FdIsUpperLayer "fd.is_upper_layer": Descriptor Bool "BOOL" None [] "whether the file is in the upper layer of an overlay";
     FdL4proto "fd.l4proto": Descriptor Text "CHARBUF" None [] "tcp, udp, icmp or raw; `<NA>` for other sockets";
     FdLip "fd.lip": Descriptor Address "IPADDR" None [] "local address";
-    FdLipName "fd.lip.name": Descriptor Text "CHARBUF" None [NO_RIGHT NO_TRANSFORM LATE] "host name of the local address";
+    FdLipName "fd.lip.name": Descriptor Text "CHARBUF" None [NO_RIGHT NO_TRANSFORM] "name of the local address; only with dns.resolve_names_in_rules";
     FdLnet "fd.lnet": Descriptor Network "IPNET" None [NO_RIGHT NO_TRANSFORM] "whether the local address is in a network";
     FdLport "fd.lport": Descriptor Port "PORT" None [] "local port";
     FdLproto "fd.lproto": Descriptor Text "CHARBUF" None [] "service name of the local port";
@@ -223,12 +238,12 @@ fields! {
     FdPort "fd.port": Descriptor Port "PORT" None [FILTER_ONLY NO_RIGHT NO_TRANSFORM] "client or server port";
     FdProto "fd.proto": Descriptor Port "PORT" None [FILTER_ONLY NO_RIGHT NO_TRANSFORM] "service name of the client or server port";
     FdRip "fd.rip": Descriptor Address "IPADDR" None [] "remote address";
-    FdRipName "fd.rip.name": Descriptor Text "CHARBUF" None [NO_RIGHT NO_TRANSFORM LATE] "host name of the remote address";
+    FdRipName "fd.rip.name": Descriptor Text "CHARBUF" None [NO_RIGHT NO_TRANSFORM] "name for which DNS has returned the remote address";
     FdRnet "fd.rnet": Descriptor Network "IPNET" None [NO_RIGHT NO_TRANSFORM] "whether the remote address is in a network";
     FdRport "fd.rport": Descriptor Port "PORT" None [] "remote port";
     FdRproto "fd.rproto": Descriptor Text "CHARBUF" None [] "service name of the remote port";
     FdSip "fd.sip": Descriptor Address "IPADDR" None [] "server address";
-    FdSipName "fd.sip.name": Descriptor Text "CHARBUF" None [NO_RIGHT NO_TRANSFORM LATE] "host name of the server address";
+    FdSipName "fd.sip.name": Descriptor Text "CHARBUF" None [NO_RIGHT NO_TRANSFORM] "name for which DNS has returned the server address";
     FdSnet "fd.snet": Descriptor Network "IPNET" None [NO_RIGHT NO_TRANSFORM] "whether the server address is in a network";
     FdSockfamily "fd.sockfamily": Descriptor Text "CHARBUF" None [] "ip or unix";
     FdSport "fd.sport": Descriptor Port "PORT" None [] "server port";
@@ -255,6 +270,8 @@ fields! {
     FsPathWritten "fs.path.written": Path Text "CHARBUF" None [] "path that a successful call opened for writing, truncated, created, or made the new name of a file; also tested normalised and with links resolved";
     GroupGid "group.gid": Group Unsigned "UINT32" None [] "effective group ID";
     GroupName "group.name": Group Text "CHARBUF" None [] "name of the effective group";
+    IndicatorList "indicator.list": Indicator Text "CHARBUF" None [LATE] "name of the first list of indicators that contains the domain, the remote address or the hash of the event";
+    IndicatorValue "indicator.value": Indicator Text "CHARBUF" None [LATE] "the domain, address, network or hash in that list";
     JevtObj "jevt.obj": Json Text "CHARBUF" None [] "the whole event as indented JSON";
     JevtRawtime "jevt.rawtime": Json Text "CHARBUF" None [] "time in nanoseconds since the epoch";
     JevtTime "jevt.time": Json Text "CHARBUF" None [] "same as evt.time, for old rules";
@@ -447,6 +464,7 @@ fields! {
     ProcDuration "proc.duration": Process RelativeTime "RELTIME" None [] "nanoseconds since the start of the process";
     ProcEnv "proc.env": Process Text "CHARBUF" Optional [] "environment, or one variable by name";
     ProcExe "proc.exe": Process Text "CHARBUF" None [] "first argument of the command line";
+    ProcExeSha256 "proc.exe.sha256": Process Text "CHARBUF" None [LATE] "SHA-256 of the executable in lower case; the event waits briefly for it";
     ProcExeIno "proc.exe_ino": Process Signed "INT64" None [] "inode number of the executable";
     ProcExeInoCtime "proc.exe_ino.ctime": Process AbsoluteTime "ABSTIME" None [] "change time of the executable, nanoseconds since the epoch";
     ProcExeInoCtimeDurationPidnsStart "proc.exe_ino.ctime_duration_pidns_start": Process AbsoluteTime "ABSTIME" None [] "nanoseconds from the start of the PID namespace to the change time of the executable";
@@ -495,6 +513,7 @@ fields! {
     ProcProgram "proc.program": Process Text "CHARBUF" None [] "proc.script if an installed shell or interpreter runs it, otherwise proc.exepath; the environment can make a shell run other code before its script";
     ProcPvpid "proc.pvpid": Process Signed "INT64" None [] "PID of the parent in its PID namespace";
     ProcScript "proc.script": Process Text "CHARBUF" None [] "absolute path of the script that the process runs: by #!, as argument of a shell or interpreter, or as its standard input; not scripts that are piped, sourced or imported";
+    ProcScriptSha256 "proc.script.sha256": Process Text "CHARBUF" None [LATE] "SHA-256 of proc.script in lower case; the event waits briefly for it";
     ProcSid "proc.sid": Process Signed "INT64" None [] "session ID in the PID namespace of the process";
     ProcSidExe "proc.sid.exe": Process Text "CHARBUF" None [] "first argument of the session leader";
     ProcSidExepath "proc.sid.exepath": Process Text "CHARBUF" None [] "executable path of the session leader";

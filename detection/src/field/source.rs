@@ -20,6 +20,8 @@ impl FieldId {
                 | Class::Origin
                 | Class::Descriptor
                 | Class::Path
+                | Class::Dns
+                | Class::Indicator
                 | Class::Poll
                 | Class::Container
                 | Class::Kubernetes

@@ -328,6 +328,7 @@ impl Dice {
             local,
             remote,
             connected: false,
+            remote_name: None,
             server_is_local: None,
         }
     }

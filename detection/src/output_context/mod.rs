@@ -4,7 +4,13 @@ pub(crate) mod time;
 
 use std::sync::Arc;
 
-use tiercel_alert::{Text, Timestamp};
+use tiercel_alert::{Alert, Text, Timestamp};
+
+/// Exceptions that test finished alerts, and are in no rule file.
+pub trait AlertFilter: std::fmt::Debug + Send + Sync {
+    /// Returns whether the engine must act as if the rule of this alert had not matched.
+    fn excludes(&self, alert: &Alert) -> bool;
+}
 
 /// Data in outputs that is not part of events.
 #[derive(Debug, Clone)]
@@ -20,6 +26,8 @@ pub struct OutputContext {
     /// Whether every alert gets the fields `origin.*`, from which a cluster forms incidents.
     /// Otherwise an alert has the same fields as in Falco.
     pub adds_origin: bool,
+    /// Decides about each alert before the engine goes on to the next rule.
+    pub filter: Option<Arc<dyn AlertFilter>>,
 }
 
 impl OutputContext {
@@ -30,7 +38,14 @@ impl OutputContext {
             time_format: TimeFormat::default(),
             static_fields: Arc::default(),
             adds_origin: false,
+            filter: None,
         }
+    }
+
+    pub(crate) fn excludes(&self, alert: &Alert) -> bool {
+        self.filter
+            .as_ref()
+            .is_some_and(|filter| filter.excludes(alert))
     }
 
     pub(crate) fn static_field(&self, key: &str) -> Option<&str> {

@@ -192,6 +192,8 @@ fn plugins<'a>(fields: impl Iterator<Item = &'a String>) -> BTreeSet<&'static st
         | Class::Origin
         | Class::Descriptor
         | Class::Path
+        | Class::Dns
+        | Class::Indicator
         | Class::Poll
         | Class::Kubernetes
         | Class::Internal => None,

@@ -4,12 +4,13 @@ use tiercel_config::yaml::Node;
 
 use super::SigmaError;
 
-/// A supported log source of `product: linux`.
+/// A supported log source: a category of `product: linux`, or `dns` without a product.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Category {
     ProcessCreation,
     FileEvent,
     NetworkConnection,
+    DnsQuery,
 }
 
 /// The type of a Sigma field, which decides how its values are compared.
@@ -19,6 +20,10 @@ pub(super) enum Type {
     /// The path of an executable. The text is the field that has the name of the same process, such
     /// as `proc.name`.
     Image(&'static str),
+    /// The name of an address, which is always in lower case and permits no transformer.
+    HostName,
+    /// A SHA-256. A value may begin with the name of its algorithm, as in `SHA256=...`.
+    Hash,
     Number,
     Address,
     /// The type of `Initiated`, which is always true because all connections are outgoing ones.
@@ -26,7 +31,7 @@ pub(super) enum Type {
 }
 
 /// The fields that all categories have: Sigma's name, our name and the type.
-const PROCESS: [(&str, &str, Type); 11] = [
+const PROCESS: [(&str, &str, Type); 13] = [
     ("Image", "proc.exepath", Type::Image("proc.name")),
     ("ParentImage", "proc.pexepath", Type::Image("proc.pname")),
     ("CommandLine", "proc.commandline", Type::Text),
@@ -38,18 +43,28 @@ const PROCESS: [(&str, &str, Type); 11] = [
     ("ParentProcessId", "proc.ppid", Type::Number),
     ("ProcessGuid", "proc.key", Type::Text),
     ("ParentProcessGuid", "proc.pkey", Type::Text),
+    ("Hashes", "proc.exe.sha256", Type::Hash),
+    ("sha256", "proc.exe.sha256", Type::Hash),
 ];
 const FILE: [(&str, &str, Type); 1] = [("TargetFilename", "fs.path.written", Type::Text)];
-const NETWORK: [(&str, &str, Type); 3] = [
+const NETWORK: [(&str, &str, Type); 4] = [
+    ("DestinationHostname", "fd.sip.name", Type::HostName),
     ("DestinationIp", "fd.sip", Type::Address),
     ("DestinationPort", "fd.sport", Type::Number),
     ("Initiated", "evt.type", Type::True),
 ];
+/// The names of Sysmon's category `dns_query`, and those of the category `dns`.
+const DNS: [(&str, &str, Type); 4] = [
+    ("QueryName", "dns.name", Type::Text),
+    ("query", "dns.name", Type::Text),
+    ("parent_domain", "dns.domain", Type::Text),
+    ("record_type", "dns.type", Type::Text),
+];
 
 /// The other fields of these categories in Sigma's taxonomy.
-const UNSUPPORTED: &str = "Company Computer CreationUtcTime Description DestinationHostname DestinationIsIpv6 \
-    DestinationPortName FileVersion Hashes IntegrityLevel LogonGuid OriginalFileName ParentUser Product Protocol \
-    SourceHostname SourceIp SourceIsIpv6 SourcePort SourcePortName TerminalSessionId UtcTime";
+const UNSUPPORTED: &str = "Company Computer CreationUtcTime Description DestinationIsIpv6 DestinationPortName \
+    FileVersion IntegrityLevel LogonGuid OriginalFileName ParentUser Product Protocol QueryResults QueryStatus \
+    SourceHostname SourceIp SourceIsIpv6 SourcePort SourcePortName TerminalSessionId UtcTime answer md5 sha1";
 
 impl Category {
     /// Returns the category of a `logsource`. For an unsupported source, the error is the name
@@ -61,6 +76,9 @@ impl Category {
             [Some("linux"), Some("process_creation"), None] => Ok(Self::ProcessCreation),
             [Some("linux"), Some("file_event"), None] => Ok(Self::FileEvent),
             [Some("linux"), Some("network_connection"), None] => Ok(Self::NetworkConnection),
+            [Some("linux"), Some("dns_query"), None] | [None, Some("dns"), None] => {
+                Ok(Self::DnsQuery)
+            }
             [Some("linux"), category, service] => {
                 Err(service.or(category).unwrap_or("text logs").to_owned())
             }
@@ -82,6 +100,7 @@ impl Category {
             Self::NetworkConnection => {
                 "evt.type = connect and not fd.type = unix and (fd.sip exists or fd.sport exists)"
             }
+            Self::DnsQuery => "evt.type = dns_query",
         }
     }
 
@@ -91,6 +110,7 @@ impl Category {
             Self::ProcessCreation => "",
             Self::FileEvent => "file=%fs.path.written ",
             Self::NetworkConnection => "server=%fd.sip port=%fd.sport ",
+            Self::DnsQuery => "query=%dns.name type=%dns.type ",
         };
         format!(
             "{object}user=%user.name uid=%user.uid loginuid=%user.loginuid program=%proc.name command=%proc.cmdline \
@@ -104,6 +124,7 @@ impl Category {
             Self::ProcessCreation => &[],
             Self::FileEvent => &FILE,
             Self::NetworkConnection => &NETWORK,
+            Self::DnsQuery => &DNS,
         };
         let rows = PROCESS.iter().chain(own);
         if let Some((_, field, kind)) = rows.clone().find(|(sigma_name, ..)| *sigma_name == name) {

@@ -56,6 +56,7 @@ fn evaluate(engine: &mut Engine, category: &str, event: &Value) -> Vec<Alert> {
         ("process_creation", "execve"),
         ("file_event", "openat"),
         ("network_connection", "connect"),
+        ("dns_query", "dns_query"),
     ]);
     let mut fields = json!({"evt.type": kinds[category]});
     for (name, value) in event.as_object().unwrap() {
@@ -72,6 +73,7 @@ fn evaluate(engine: &mut Engine, category: &str, event: &Value) -> Vec<Alert> {
             "TargetFilename" => &["fs.path.written"],
             "DestinationIp" => &["fd.sip", "fd.snet"],
             "DestinationPort" => &["fd.sport"],
+            "DestinationHostname" => &["fd.sip.name"],
             // `Initiated` needs no field: it is true for every `connect`.
             "Initiated" => &[],
             ours => &[ours],
@@ -88,6 +90,49 @@ fn names(engine: &mut Engine, event: &Value) -> Vec<String> {
         .iter()
         .map(|alert| alert.rule.to_string())
         .collect()
+}
+
+#[test]
+fn hashes_are_compared_by_their_sha256() {
+    let digits = "ab".repeat(32);
+    let upper = digits.to_uppercase();
+    for selection in [
+        format!("Hashes|contains: ['MD5=0123', 'SHA256={upper}']"),
+        format!("sha256: {upper}"),
+    ] {
+        check(
+            &selection,
+            "proc.exe.sha256",
+            &[&digits],
+            &[&"cd".repeat(32)],
+        );
+    }
+
+    let only_md5 = selecting("r", "Hashes|contains: 'MD5=0123'");
+    let (_, report) = load_with(&[&only_md5], LoadOptions::default());
+    assert!(
+        report.to_string().contains("no hash is a SHA-256"),
+        "{report}"
+    );
+}
+
+#[test]
+fn names_match_in_queries_and_connections() {
+    for (category, field, ours) in [
+        ("dns_query", "QueryName", "dns.name"),
+        ("network_connection", "DestinationHostname", "fd.sip.name"),
+    ] {
+        let detection = format!("{{s: {{{field}|endswith: .Evil.test}}, condition: s}}");
+        let mut engine = engine(&[&rule("r", category, &detection)]);
+        for (name, alerts) in [("a.evil.test", 1), ("a.good.test", 0)] {
+            let event = json!({ours: name, "DestinationPort": 443});
+            assert_eq!(
+                evaluate(&mut engine, category, &event).len(),
+                alerts,
+                "{field}"
+            );
+        }
+    }
 }
 
 #[track_caller]
@@ -353,7 +398,7 @@ fn report_says_what_has_become_of_each_rule() {
 
     // Each text is a file, named by its index. Both rules `same` are loaded, and so is `raised`,
     // whose priority the last file raises. `low` is below the minimum level, `audit` and `windows`
-    // have other log sources, and `hashes` is rejected for its field. The second `same` gets its ID
+    // have other log sources, and `company` is rejected for its field. The second `same` gets its ID
     // added to its name. The override lowers the priority of the first `same`, but not its level.
     let texts = [
         &selecting("same", "User: a"),
@@ -362,7 +407,7 @@ fn report_says_what_has_become_of_each_rule() {
         &low("raised"),
         &selecting("audit", "User: a").replace("category: process_creation", "service: auditd"),
         &selecting("windows", "User: a").replace("linux", "windows"),
-        &selecting("hashes", "Hashes: a"),
+        &selecting("company", "Company: a"),
         "- {rule: raised, priority: ERROR, override: {priority: replace}}\n- {rule: same, priority: INFO, override: {priority: replace}}",
     ];
     let (mut engine, report) = load_with(
@@ -384,13 +429,13 @@ fn report_says_what_has_become_of_each_rule() {
         6.yml: Ok, with warnings
         1 Warnings:
         In rules content: (6.yml:1:1)
-          In rule 'hashes': (6.yml:6:17)
+          In rule 'company': (6.yml:6:17)
         ------
-        detection: {s: {Hashes: a}, condition: s}
+        detection: {s: {Company: a}, condition: s}
                         ^
         ------
-        LOAD_UNKNOWN_FILTER (Unknown field or event-type in condition or output): unsupported field 'Hashes'
-        hint: supported: Image, ParentImage, CommandLine, ParentCommandLine, CurrentDirectory, User, LogonId, ProcessId, ParentProcessId, ProcessGuid, ParentProcessGuid
+        LOAD_UNKNOWN_FILTER (Unknown field or event-type in condition or output): unsupported field 'Company'
+        hint: supported: Image, ParentImage, CommandLine, ParentCommandLine, CurrentDirectory, User, LogonId, ProcessId, ParentProcessId, ProcessGuid, ParentProcessGuid, Hashes, sha256
         7.yml: Ok
         Sigma: 3 loaded, 1 rejected, 1 below the minimum level, 2 skipped for their log source (auditd 1, windows 1)
         3 rules loaded, 3 enabled"#]].assert_eq(&report.to_string());
@@ -437,7 +482,7 @@ fn mistakes_have_a_position_and_a_hint() {
     let selections = [
         "Imag: a",
         "TargetFilename: a",
-        "Hashes: a",
+        "Company: a",
         "Image|contain: a",
         "Image|base64: a",
         "Image|contains|re: a",
@@ -501,7 +546,7 @@ fn mistakes_have_a_position_and_a_hint() {
     expect![[r#"
         error at Imag: a}, | unknown field 'Imag' | did you mean 'Image'?
         error at TargetFile | unknown field 'TargetFilename' | did you mean 'ParentImage'?
-        warning at Hashes: a} | unsupported field 'Hashes' | supported: Image, ParentImage, CommandLine, ParentCommandLin
+        warning at Company: a | unsupported field 'Company' | supported: Image, ParentImage, CommandLine, ParentCommandLin
         error at Image|cont | unknown modifier 'contain' | did you mean 'contains'?
         warning at Image|base | unsupported modifier 'base64' | supported: contains, startswith, endswith, re, cidr, exists,
         error at Image|cont | modifier 're' does not fit the others | a field has one comparison, and i, m and s belong to re
@@ -557,7 +602,7 @@ fn rules_of_sigmahq_have_the_matches_of_pysigma() {
         LoadOptions::default(),
     );
 
-    // Of the rules of SigmaHQ, 164 are loaded, 81 have other log sources, and 3 are rejected.
+    // Of the rules of SigmaHQ, 167 are loaded, 81 have other log sources, and none is rejected.
     let skipped: usize = report.sigma.other_sources.values().sum();
     assert_eq!(
         (
@@ -566,7 +611,7 @@ fn rules_of_sigmahq_have_the_matches_of_pysigma() {
             report.sigma.rejected,
             report.is_ok()
         ),
-        (164, 81, 3, true),
+        (167, 81, 0, true),
         "{report}"
     );
 

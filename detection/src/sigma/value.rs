@@ -83,9 +83,23 @@ pub(super) fn test(
 
     let mut per_value = Vec::new();
     for value in items(values)? {
+        if field.kind == Type::Hash && is_of_other_algorithm(value) {
+            continue;
+        }
         let alternatives = field.alternatives(value)?;
         field.check_compiles(&alternatives, key, value)?;
         per_value.push(alternatives);
+    }
+
+    if per_value.is_empty() {
+        return Err(SigmaError {
+            is_unsupported: true,
+            ..SigmaError::invalid(
+                values,
+                "no hash is a SHA-256",
+                "the agent computes no other hashes",
+            )
+        });
     }
 
     // One matching value is enough, unless the modifier `all` requires each of them. The modifier
@@ -100,6 +114,12 @@ pub(super) fn test(
     } else {
         test
     })
+}
+
+/// Returns whether a value of `Hashes` is not a SHA-256, such as `MD5=...`.
+fn is_of_other_algorithm(value: &Node) -> bool {
+    let named = value.scalar().and_then(|value| value.split_once('='));
+    named.is_some_and(|(algorithm, _)| !algorithm.eq_ignore_ascii_case("sha256"))
 }
 
 /// Returns the items of a list, or else the node itself.
@@ -282,6 +302,10 @@ impl<'a> Field<'a> {
                 Comparison::new(self.name, "=", quote(value))
             }
             ("re", _) => self.regex_comparison(value),
+            (_, Type::Hash) if is_plain => {
+                let digits = value.rsplit('=').next().unwrap_or_default();
+                return Ok(self.text_alternatives(digits));
+            }
             _ if self.has("fieldref") => self.field_comparison(value, node)?,
             _ => return Ok(self.text_alternatives(value)),
         };
@@ -420,7 +444,7 @@ impl<'a> Field<'a> {
 
     /// Wraps an operand in `tolower()`, unless the field has the modifier `cased`.
     fn lowercase_unless_cased(&self, operand: String) -> String {
-        if self.has("cased") {
+        if self.has("cased") || self.kind == Type::HostName {
             operand
         } else {
             format!("tolower({operand})")

@@ -50,6 +50,7 @@ fn event(kind: EventKind, result: i64, parameters: Vec<(&'static str, ParameterV
         parameters,
         fd: None,
         context: EventContext::default(),
+        dns: None,
         path_aliases: Vec::new(),
         details: Some(Box::new(CaptureDetails {
             fd_kinds: vec![FdKind::File],
@@ -138,6 +139,7 @@ pub(crate) fn connect(client: &str, server: &str) -> Event {
         role: Role::Server,
         local: Some(end(server, 443)),
         remote: Some(end(client, 54321)),
+        remote_name: None,
         server_is_local: Some(false),
         connected: true,
     };

@@ -3,3 +3,9 @@
   condition: evt.type = openat and fd.name startswith /marked/
   output: Marked open | file=%fd.name command=%proc.cmdline pid=%proc.pid container_id=%container.id
   priority: NOTICE
+
+- rule: Named connection
+  desc: A program has connected to an address for which it has asked the resolver.
+  condition: evt.type = connect and fd.sport = 80 and fd.sip.name = named.test
+  output: Named connection | command=%proc.cmdline container_id=%container.id
+  priority: NOTICE

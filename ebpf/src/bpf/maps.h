@@ -230,9 +230,12 @@ struct class_counters {
 	u64 reruns;
 };
 
+/* The programs of dns.bpf.c have this entry of `counters`. All other programs have the entry 0. */
+#define COUNTERS_OF_DNS 1
+
 struct {
 	__uint(type, BPF_MAP_TYPE_PERCPU_ARRAY);
-	__uint(max_entries, 1);
+	__uint(max_entries, 2);
 	__type(key, u32);
 	__type(value, struct class_counters);
 } counters SEC(".maps");

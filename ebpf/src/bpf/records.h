@@ -20,6 +20,7 @@ enum record_kind {
 	RECORD_SCALAR = 8,
 	RECORD_PATH_CHANGE = 9,
 	RECORD_CGROUP = 10,
+	RECORD_DNS = 11,
 };
 
 /* Bit 15 of the length of a span: the text was cut or could not be read completely. */
@@ -274,6 +275,21 @@ struct cgroup_record {
 	u32 made;
 };
 
+/* The process has received the message. Otherwise it has sent it. */
+#define DNS_ANSWER 1
+#define DNS_OVER_TCP 2
+
+/* A DNS message; the header is that of the task that has directed the socket to the server. */
+struct dns_record {
+	struct record_header header;
+	/* An IPv6 address, or an IPv4 address that is mapped to one. */
+	u8 server[16];
+	struct span message;
+	u32 net_namespace;
+	u32 flags;
+	u32 padding;
+};
+
 /* All records, so that the object contains their BTF. */
 union every_record {
 	struct file_identity identity;
@@ -288,4 +304,5 @@ union every_record {
 	struct path_change_record changed;
 	struct running_process running;
 	struct cgroup_record cgroup;
+	struct dns_record dns;
 };

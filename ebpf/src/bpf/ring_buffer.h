@@ -47,6 +47,18 @@ static __always_inline bool is_other_process(void)
 	return pid && pid != config_own_pid;
 }
 
+/* Returns whether the current process, which has this ID and is not the agent, is captured. */
+static __always_inline bool is_other_process_in_scope(u32 pid)
+{
+	if (NODE_IS_NESTED && !pid)
+		return false;
+	if (config_scope_cgroup && !is_in_scope_cgroup())
+		return false;
+	if (config_scope_tree && !bpf_map_lookup_elem(&scope_tree, &pid))
+		return false;
+	return true;
+}
+
 /*
  * Returns whether events of the current task are captured. Events of the agent itself are not,
  * because each would cause the next one. Only its probe is an exception.
@@ -57,13 +69,7 @@ static __always_inline bool in_scope(void)
 
 	if (pid == config_own_pid)
 		return has_name_of_probe();
-	if (NODE_IS_NESTED && !pid)
-		return false;
-	if (config_scope_cgroup && !is_in_scope_cgroup())
-		return false;
-	if (config_scope_tree && !bpf_map_lookup_elem(&scope_tree, &pid))
-		return false;
-	return true;
+	return is_other_process_in_scope(pid);
 }
 
 static __always_inline void fill_actor(struct record_header *header)
@@ -172,9 +178,8 @@ static __always_inline u32 resolve_class(u32 class, s64 result, bool *full)
 	return CLASS_CRITICAL;
 }
 
-static __always_inline struct cgroup_account *account_of_current(void)
+static __always_inline struct cgroup_account *account_of(u64 cgroup)
 {
-	u64 cgroup = bpf_get_current_cgroup_id();
 	struct cgroup_account *account = bpf_map_lookup_elem(&cgroup_accounts, &cgroup), fresh = {};
 
 	if (account)
@@ -183,17 +188,15 @@ static __always_inline struct cgroup_account *account_of_current(void)
 	return bpf_map_lookup_elem(&cgroup_accounts, &cgroup);
 }
 
-/*
- * Returns whether the cgroup has exceeded its rate limit on the nearly full bulk ring, and
- * otherwise charges one record to it.
- */
-static __always_inline bool exceeds_share(void)
+/* Returns whether the bulk ring is so full that the rate limits of cgroups apply. */
+static __always_inline bool is_bulk_ring_crowded(void)
 {
-	struct cgroup_account *account;
+	return config_fair_interval_ns && holds_more(&bulk, config_fair_bytes);
+}
 
-	if (!config_fair_interval_ns || !holds_more(&bulk, config_fair_bytes))
-		return false;
-	account = account_of_current();
+/* Returns whether a cgroup has exceeded its rate limit, and otherwise charges one record to it. */
+static __always_inline bool exceeds_share(struct cgroup_account *account)
+{
 	if (!account ||
 	    !exceeds_rate(&account->used_until_ns, config_fair_interval_ns, config_fair_burst_ns))
 		return false;
@@ -203,7 +206,7 @@ static __always_inline bool exceeds_share(void)
 
 static __always_inline void count_dropped(struct class_counters *counter, u32 class)
 {
-	struct cgroup_account *account = account_of_current();
+	struct cgroup_account *account = account_of(bpf_get_current_cgroup_id());
 
 	if (class >= CLASS_COUNT)
 		return;
@@ -264,7 +267,8 @@ __noinline int emit(u32 fixed_bytes, u32 class)
 	}
 	header->sequence = ++counter->captured[class];
 
-	if (class == CLASS_BULK && exceeds_share())
+	if (class == CLASS_BULK && is_bulk_ring_crowded() &&
+	    exceeds_share(account_of(bpf_get_current_cgroup_id())))
 		counter->rate_limited++;
 	else if (full || output(class, header, size))
 		count_dropped(counter, class);

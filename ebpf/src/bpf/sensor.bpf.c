@@ -21,5 +21,6 @@
 #include "syscall.bpf.c"
 #include "entry.bpf.c"
 #include "io_uring.bpf.c"
+#include "dns.bpf.c"
 
 char LICENSE[] SEC("license") = "Dual BSD/GPL";

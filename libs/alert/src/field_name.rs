@@ -42,6 +42,8 @@ pub(super) enum Meaning {
     Image,
     /// A port of the client or of the server.
     Port,
+    /// The name of an end of a connection, which is known only if a DNS answer was seen.
+    HostName,
     /// A person, an account or an address.
     Identifier,
     /// A command line.
@@ -186,6 +188,11 @@ impl FieldName {
         let meaning = match self.as_str() {
             "ct.id" | "fd.uid" | "correlation.steps" => Meaning::Changing,
             "fs.key" | "proc.key" | "proc.pkey" | "proc.tree" => Meaning::Changing,
+            // A hash is missing if it was not ready in time, and the path already names the program.
+            "proc.exe.sha256" | "proc.script.sha256" => Meaning::Changing,
+            // One lookup asks for several types, and may ask several servers.
+            "dns.addresses" | "dns.rcode" | "dns.server" | "dns.type" => Meaning::Changing,
+            "fd.cip.name" | "fd.lip.name" | "fd.rip.name" | "fd.sip.name" => Meaning::HostName,
             "container.name" => Meaning::Container,
             "container.image" | "container.image.name" => Meaning::Image,
             "k8s.ns.name" | "k8s.pod.name" | "k8smeta.ns.name" | "k8smeta.pod.name" => Meaning::Pod,

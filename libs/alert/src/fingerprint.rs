@@ -180,6 +180,11 @@ impl Description<'_> {
             Meaning::Port => {
                 self.is_connected || number.is_some_and(|port| port >= CLIENT_PORT_MIN)
             }
+            // The name of an address is left out if the alert has the address itself.
+            Meaning::HostName => {
+                let address_field = key.trim_end_matches(".name");
+                self.is_connected || self.alert.field(address_field).is_some()
+            }
             Meaning::Image | Meaning::Identifier | Meaning::Command | Meaning::Other => false,
         };
         if is_left_out {
@@ -310,7 +315,7 @@ impl Description<'_> {
 /// removes the most: all times, process IDs, generated names and numbers without a meaning.
 fn essence(meaning: Meaning, text: &str) -> Cow<'_, str> {
     match meaning {
-        Meaning::Identifier => text.into(),
+        Meaning::Identifier | Meaning::HostName => text.into(),
         // Docker names the containers of Kubernetes `k8s_CONTAINER_POD_NAMESPACE_UID_ATTEMPT`. Only
         // `CONTAINER` is kept.
         Meaning::Container => text
@@ -484,6 +489,37 @@ mod tests {
             let is_same = true;
             check(is_same, left, right);
         }
+    }
+
+    #[test]
+    fn context_that_can_be_missing_does_not_split_a_finding() {
+        check(
+            true,
+            r#"{"proc.exepath":"/a","proc.exe.sha256":"ab","proc.script.sha256":"cd"}"#,
+            r#"{"proc.exepath":"/a"}"#,
+        );
+        check(
+            true,
+            r#"{"fd.sip":"192.0.2.7","fd.sip.name":"a.test"}"#,
+            r#"{"fd.sip":"192.0.2.7","fd.sip.name":null}"#,
+        );
+        check(
+            true,
+            r#"{"dns.name":"a.test","dns.type":"A"}"#,
+            r#"{"dns.name":"a.test","dns.type":"AAAA"}"#,
+        );
+
+        // Without the address, only the name says where a connection went.
+        check(
+            false,
+            r#"{"fd.sip.name":"a.test"}"#,
+            r#"{"fd.sip.name":"b.test"}"#,
+        );
+        check(
+            false,
+            r#"{"dns.name":"a.test"}"#,
+            r#"{"dns.name":"b.test"}"#,
+        );
     }
 
     #[test]

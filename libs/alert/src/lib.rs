@@ -28,7 +28,7 @@ use serde::{Deserialize, Serialize};
 pub use fingerprint::{Fingerprint, Identity, RowKey, SpreadKey};
 pub use json::{AlertParseError, JsonKeys, LIST_DEPTH_MAX};
 pub use origin::{Origin, OriginKey, OriginKind};
-pub use redaction::{Redactor, SecretPattern};
+pub use redaction::{MASK, Redactor, SecretPattern};
 pub use tactics::Tactics;
 pub use token_bucket::TokenBucket;
 
@@ -214,6 +214,14 @@ pub struct Alert {
 }
 
 impl Alert {
+    /// Adds an output field, unless the alert already has a field with this name.
+    pub fn add_field(&mut self, name: &str, value: FieldValue) {
+        let found = self.fields.binary_search_by(|(key, _)| (**key).cmp(name));
+        if let Err(place) = found {
+            self.fields.insert(place, (name.into(), value));
+        }
+    }
+
     /// Returns the value of an output field; `None` if the output does not contain it.
     pub fn field(&self, name: &str) -> Option<&FieldValue> {
         let index = self

@@ -14,7 +14,7 @@ use regex::bytes::{Regex, RegexBuilder};
 use crate::{Alert, FieldValue, Text};
 
 /// What takes the place of a secret.
-const MASK: &str = "***";
+pub const MASK: &str = "***";
 
 // Any sender of the HTTP input chooses the texts of an alert. These limits keep the work linear.
 /// The number of fields with a secret whose text is searched in the output.

@@ -355,7 +355,10 @@ impl Storm {
             Response::Members(members) if !members.addresses.is_empty() => {
                 self.aggregators = members.addresses;
             }
-            Response::Members(_) | Response::SendRules(_) | Response::UseBundle(_) => {}
+            Response::Members(_)
+            | Response::SendRules(_)
+            | Response::UseBundle(_)
+            | Response::UseExceptions(_) => {}
         }
         Some(())
     }

@@ -12,7 +12,7 @@ use tokio::runtime::{self, Runtime};
 use tokio::signal::unix::{SignalKind, signal};
 use tracing::{info, warn};
 
-use self::parts::{Parts, Watches};
+use self::parts::{Parts, Privileged};
 use self::running::Running;
 use self::supervision::Supervision;
 use crate::config::{CaptureSource, Config, ConfigSource};
@@ -34,8 +34,7 @@ pub fn run(config: &Config, config_source: Box<dyn ConfigSource>) -> anyhow::Res
     shutdown::abort_on_panic();
     memory::configure_allocator();
 
-    // `watches` are the file watches of self-protection, which need all privileges to be opened.
-    let watches = drop_privileges(config, &*config_source)?;
+    let privileged = drop_privileges(config, &*config_source)?;
 
     System::with_tokio_rt(runtime).block_on(async {
         // A stage reports a fatal error through `failure`, which ends `signals.wait` below.
@@ -50,12 +49,12 @@ pub fn run(config: &Config, config_source: Box<dyn ConfigSource>) -> anyhow::Res
 
         let mut supervision = Supervision::new(failure);
 
-        // `watches` exists only with capture from the kernel, which also starts the helper process.
-        if watches.is_some() {
+        // `privileged` exists only with capture from the kernel, which also starts the helper.
+        if privileged.is_some() {
             supervision.add_probe(helper::report_health);
         }
 
-        let parts = Parts::build(config, watches, &mut supervision)?;
+        let parts = Parts::build(config, privileged, &mut supervision)?;
         let engine_name = parts.engine_name;
         let running = Running::start(config, metrics.as_ref(), config_source, hangup, parts, &mut supervision).await?;
 
@@ -82,13 +81,15 @@ pub fn run(config: &Config, config_source: Box<dyn ConfigSource>) -> anyhow::Res
 /// Opens what needs all privileges, and then drops the privileges. Must be called before the first
 /// thread is started, because a thread keeps the privileges that it was started with.
 ///
-/// Returns the watches of self-protection if the agent captures from the kernel.
+/// Returns what was opened, if the agent captures from the kernel.
 fn drop_privileges(
     config: &Config,
     config_source: &dyn ConfigSource,
-) -> anyhow::Result<Option<Watches>> {
+) -> anyhow::Result<Option<Privileged>> {
     let is_live = matches!(config.capture.source, CaptureSource::Kernel { .. });
-    let watches = is_live.then(|| Watches::open(config, config_source.files()));
+    let privileged = is_live
+        .then(|| Privileged::open(config, config_source.files()))
+        .transpose()?;
     if is_live && let Err(error) = helper::start(enrich::LOOKUPS) {
         warn!(%error, "failed to start tiercel-helper");
     }
@@ -100,7 +101,7 @@ fn drop_privileges(
         host_files::check_access();
         NameService::start();
     }
-    Ok(watches)
+    Ok(privileged)
 }
 
 fn runtime() -> Runtime {

@@ -7,6 +7,7 @@ use std::time::Instant;
 
 use anyhow::Context as _;
 use tiercel_detection::{OutputContext, RuleSet};
+use tiercel_proto::v1::BundleStatus;
 use tokio::sync::watch;
 use tracing::{error, info};
 
@@ -15,27 +16,36 @@ use crate::capture::{KernelOptions, SelfProtectionLevel, Source};
 use crate::config::{CaptureSource, Config, FallbackConfig, UplinkConfig};
 use crate::detect::actor::{AlertForwarder, Dependencies, DetectActor};
 use crate::detect::{Detector, default_threads};
+use crate::indicators::IndicatorFiles;
 use crate::input::{Input, kernel_options};
 use crate::outputs::Outputs;
-use crate::rules::{self, Artifacts, Bundles, LoadedRules, Pulled, RuleLoader, RuleWatch};
+use crate::rules::{
+    self, ActiveExceptions, Artifacts, Bundles, Exceptions, LoadedRules, Pulled, RuleLoader,
+    RuleWatch,
+};
+use crate::self_protection::privileges::PrivilegedThread;
 use crate::self_protection::{FileWatch, MonitorOptions, RuleWriters, protected_paths};
 use crate::uplink::{self, Fallback, SpoolOptions, UplinkHandle};
 use crate::{memory, status};
 
-/// What self-protection must open while the agent has all privileges.
-pub(super) struct Watches {
+/// What must be opened while the agent has all privileges.
+pub(super) struct Privileged {
     config_files: Vec<PathBuf>,
     files: FileWatch,
     rule_writers: RuleWriters,
+    /// The thread that attaches the programs for DNS; `None` if DNS is not to be captured.
+    dns_thread: Option<PrivilegedThread>,
 }
 
-impl Watches {
-    pub(super) fn open(config: &Config, config_files: Vec<PathBuf>) -> Self {
-        Self {
+impl Privileged {
+    pub(super) fn open(config: &Config, config_files: Vec<PathBuf>) -> anyhow::Result<Self> {
+        let dns_thread = config.dns.capture.then(PrivilegedThread::start).transpose();
+        Ok(Self {
             files: FileWatch::open(config, &config_files),
             rule_writers: RuleWriters::open(),
+            dns_thread: dns_thread.context("failed to start a thread")?,
             config_files,
-        }
+        })
     }
 }
 
@@ -44,6 +54,8 @@ pub(super) struct RuleSources {
     pub(super) loader: RuleLoader,
     pub(super) watch: RuleWatch,
     pub(super) bundles: Option<Bundles>,
+    /// Set once the uplink exists.
+    pub(super) exceptions: Option<Exceptions>,
     pub(super) pulled: watch::Receiver<Pulled>,
 }
 
@@ -63,10 +75,13 @@ impl Parts {
     /// Loads the rules, and opens the source of events, the outputs and the uplink.
     pub(super) fn build(
         config: &Config,
-        watches: Option<Watches>,
+        mut privileged: Option<Privileged>,
         supervision: &mut Supervision,
     ) -> anyhow::Result<Self> {
-        let (rules, rule_sources) = load_rules(config)?;
+        let (rules, mut rule_sources) = load_rules(config)?;
+        let dns_thread = privileged
+            .as_mut()
+            .and_then(|opened| opened.dns_thread.take());
         let Input {
             source,
             enricher,
@@ -74,11 +89,18 @@ impl Parts {
             engine_name,
             boot_ns,
             self_protection,
-        } = open_input(config, &rules.rules)?;
+        } = open_input(config, &rules.rules, dns_thread)?;
+        if let Some(state) = enricher.host_state() {
+            IndicatorFiles::read(config.indicator_files.clone())
+                .watch(state)
+                .context("failed to watch the lists of indicators")?;
+        }
+        let active_exceptions = ActiveExceptions::new(config.redactor.clone());
         let context = OutputContext {
             hostname: config.node_name.as_str().into(),
             time_format: config.time_format,
             adds_origin: config.uplink.is_some(),
+            filter: Some(Arc::new(active_exceptions.clone())),
             ..context
         };
 
@@ -90,9 +112,16 @@ impl Parts {
         let outputs =
             Outputs::start(&config.outputs).context("failed to open the local outputs")?;
         let uplink = config.uplink.as_ref().map(open_uplink).transpose()?;
-        if let (Some(bundles), Some(uplink)) = (&rule_sources.bundles, &uplink) {
-            // Report the rule bundle now, so that the first heartbeat includes it.
-            uplink.bundles().report(bundles.status());
+        if let (Some(config), Some(bundles), Some(uplink)) =
+            (&config.bundles, &rule_sources.bundles, &uplink)
+        {
+            let exceptions = Exceptions::start(config, uplink.credentials(), active_exceptions);
+            // Report both now, so that the first heartbeat includes them.
+            uplink.bundles().report(BundleStatus {
+                exceptions: Some(exceptions.status()),
+                ..bundles.status()
+            });
+            rule_sources.exceptions = Some(exceptions);
         }
 
         let dependencies = Dependencies {
@@ -109,19 +138,20 @@ impl Parts {
         let threads = config.threads.unwrap_or_else(default_threads);
         let mut detector = Detector::with_threads(enricher, rules.rules, context.clone(), threads);
         detector.set_metadata_timeout(config.containers.metadata_timeout);
+        detector.set_hash_timeout(config.hash_timeout);
         let detect = DetectActor::new(detector, dependencies);
 
         // Self-protection needs both its BPF programs and the watches on its files.
         let monitor = self_protection
-            .zip(watches)
-            .map(|(programs, watches)| MonitorOptions {
+            .zip(privileged)
+            .map(|(programs, opened)| MonitorOptions {
                 programs,
-                files: watches.files,
-                rule_writers: watches.rule_writers,
+                files: opened.files,
+                rule_writers: opened.rule_writers,
                 enforce: config
                     .self_protection
                     .enforce
-                    .then(|| protected_paths(config, &watches.config_files)),
+                    .then(|| protected_paths(config, &opened.config_files)),
                 state_directory: config.state_directory(),
             });
 
@@ -166,12 +196,17 @@ fn load_rules(config: &Config) -> anyhow::Result<(LoadedRules, RuleSources)> {
         loader,
         watch,
         bundles,
+        exceptions: None,
         pulled,
     };
     Ok((rules, sources))
 }
 
-fn open_input(config: &Config, rules: &RuleSet) -> anyhow::Result<Input> {
+fn open_input(
+    config: &Config,
+    rules: &RuleSet,
+    dns_thread: Option<PrivilegedThread>,
+) -> anyhow::Result<Input> {
     match &config.capture.source {
         CaptureSource::Kernel { ring_buffer_size } => {
             let options = KernelOptions {
@@ -187,7 +222,7 @@ fn open_input(config: &Config, rules: &RuleSet) -> anyhow::Result<Input> {
                 enforce: config.self_protection.enforce,
                 ..kernel_options(rules)
             };
-            Input::live(&options, &config.containers, &config.node_name)
+            Input::live(&options, config, dns_thread)
         }
         CaptureSource::Recording(path) => Input::recording(path),
         CaptureSource::Nothing => Ok(Input::nothing(&config.node_name)),

@@ -96,6 +96,7 @@ impl Running {
             loader,
             watch,
             bundles,
+            exceptions,
             pulled,
         } = rule_sources;
 
@@ -105,6 +106,7 @@ impl Running {
             config_source,
             loader,
             bundles: bundles.zip(uplink.as_ref().map(UplinkHandle::bundles)),
+            exceptions,
             pulled,
             watch,
             context,

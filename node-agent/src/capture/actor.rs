@@ -358,6 +358,7 @@ impl Handler<VerifyHooks> for CaptureActor {
     type Result = MessageResult<VerifyHooks>;
 
     fn handle(&mut self, _: VerifyHooks, _: &mut Self::Context) -> Self::Result {
+        let before = self.source.capabilities().clone();
         let repairs = self.source.verify_hooks().unwrap_or_else(|error| {
             error!(
                 error = format!("{:#}", anyhow::Error::new(error)),
@@ -366,7 +367,7 @@ impl Handler<VerifyHooks> for CaptureActor {
             Vec::new()
         });
 
-        if !repairs.is_empty() {
+        if *self.source.capabilities() != before {
             self.publish_capabilities();
         }
         MessageResult(repairs)

@@ -17,6 +17,8 @@ pub enum BackEnd {
     Raw,
     /// A tracepoint through a perf event, whose program the kernel cannot preempt.
     PerfEvent,
+    /// Programs on the sockets and packets of a cgroup.
+    Cgroup,
 }
 
 impl BackEnd {
@@ -26,6 +28,7 @@ impl BackEnd {
             Self::Typed => "tp_btf",
             Self::Raw => "raw_tp",
             Self::PerfEvent => "perf_event",
+            Self::Cgroup => "cgroup",
         }
     }
 }
@@ -37,7 +40,7 @@ pub enum HookState {
     Attached(BackEnd),
     /// No active rule needs the hook.
     NotNeeded,
-    /// Needed, but the kernel lacks a feature for it; the text says which, and what to do.
+    /// Needed, but the node lacks a feature for it; the text says which, and what to do.
     Unsupported(&'static str),
     /// Needed, but loading or attaching failed; the text is the reason.
     Failed(String),
@@ -45,10 +48,11 @@ pub enum HookState {
 
 impl HookState {
     /// All state names, as used in metrics.
-    pub const NAMES: [&'static str; 6] = [
+    pub const NAMES: [&'static str; 7] = [
         "tp_btf",
         "raw_tp",
         "perf_event",
+        "cgroup",
         "not_needed",
         "unsupported",
         "failed",
@@ -84,7 +88,7 @@ impl fmt::Display for HookState {
 /// A hook and what it captures.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Hook {
-    /// Name of the tracepoint.
+    /// Name of the tracepoint, or `dns`.
     pub name: &'static str,
     /// The events that the hook captures.
     pub purpose: &'static str,

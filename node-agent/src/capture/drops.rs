@@ -9,7 +9,7 @@ use super::kernel_event::Text;
 pub struct ClassDrops {
     pub class: Class,
     pub cpu: u16,
-    /// All events, including dropped ones; equal to the highest sequence number.
+    /// All events, including dropped ones.
     pub captured: u64,
     /// Events dropped because the ring buffer was full.
     pub dropped: u64,

@@ -42,6 +42,7 @@ pub struct KernelEvent {
     pub cpu: u16,
     pub class: Class,
     /// Position among the events of this CPU and class, starting at 1; a gap means dropped events.
+    /// Events of DNS are numbered apart from the others.
     pub sequence: u64,
     /// Host process ID (tgid) of the task.
     pub pid: u32,
@@ -85,6 +86,8 @@ pub enum KernelEventData {
     PathChange(PathChange),
     /// A cgroup was created or removed.
     Cgroup(CgroupChange),
+    /// A packet was sent to port 53, or received from it.
+    Dns(Dns),
 }
 
 /// Credentials and identity of a task.
@@ -408,6 +411,19 @@ pub struct CgroupChange {
     pub path: Text,
     /// `true` if the cgroup was created, `false` if it was removed.
     pub created: bool,
+}
+
+/// A packet of a DNS client. The task of the event has directed the socket to the server.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct Dns {
+    /// The data of the packet, at most 4096 bytes. It is not parsed yet.
+    pub data: Vec<u8>,
+    pub server: IpAddr,
+    /// Whether the client has received the packet. Otherwise it has sent it.
+    pub is_answer: bool,
+    pub is_over_tcp: bool,
+    /// Inode number of the socket's network namespace.
+    pub net_namespace: u32,
 }
 
 /// A file descriptor was duplicated.

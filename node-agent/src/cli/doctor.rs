@@ -10,6 +10,7 @@ use tiercel_agent::capture::{
 };
 use tiercel_agent::config::{CaptureSource, Config};
 use tiercel_agent::containers::{ContainerOptions, Runtime, Socket, runtimes};
+use tiercel_agent::indicators::IndicatorFiles;
 use tiercel_detection::LoadReport;
 use tiercel_health::State;
 
@@ -55,6 +56,7 @@ pub(super) fn doctor(arguments: &ConfigArguments) -> anyhow::Result<bool> {
             format!("{error:#}"),
         ));
     }
+    checks.extend(indicators(&config));
     checks.extend(container_runtimes(&config.containers));
     checks.extend(programs(&config, calls));
 
@@ -85,6 +87,19 @@ fn check(subject: &str, status: Status, detail: impl Into<String>) -> Check {
         status,
         detail: detail.into(),
     }
+}
+
+/// Returns a check for each list of indicators, and for each problem with their files.
+fn indicators(config: &Config) -> Vec<Check> {
+    let files = IndicatorFiles::read(config.indicator_files.clone());
+    let lists = files.lists().0.into_iter().map(|list| {
+        let detail = format!("{}: {} entries", list.name(), list.entry_count());
+        check("indicators", Status::Ok, detail)
+    });
+    let problems = files
+        .problems()
+        .map(|problem| check("indicators", Status::Limited, problem));
+    lists.chain(problems).collect()
 }
 
 fn kernel() -> Check {
@@ -201,6 +216,10 @@ fn programs(config: &Config, calls: RequiredSyscalls) -> Vec<Check> {
             )];
         }
     };
+
+    if config.dns.capture {
+        source.capture_dns();
+    }
 
     let capabilities = after_probe(&mut source);
     let mut checks = Vec::new();

@@ -34,6 +34,9 @@ pub use tiercel_tls::TlsFiles;
 /// Read if no other file is given.
 pub const DEFAULT_PATH: &str = "/etc/tiercel/agent.yaml";
 
+/// Where lists of indicators are read from by default. Unlike other paths, this one need not exist.
+pub const DEFAULT_INDICATORS: &str = "/etc/tiercel/indicators.d";
+
 /// The validated configuration, with defaults.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Config {
@@ -46,6 +49,11 @@ pub struct Config {
     /// Threads that evaluate rules; `None` for one per core, with a limit.
     pub threads: Option<NonZeroUsize>,
     pub capture: CaptureConfig,
+    pub dns: DnsConfig,
+    /// How long an alert waits for the hashes of its executable and script; zero for no hashes.
+    pub hash_timeout: Duration,
+    /// Files with lists of indicators, and directories of them.
+    pub indicator_files: Vec<PathBuf>,
     /// Audit events of a Kubernetes API server.
     pub kubernetes_audit: KubernetesAuditConfig,
     /// Container metadata.
@@ -221,6 +229,14 @@ pub struct CaptureConfig {
     pub event_drops: DropPolicy,
     /// The part of the machine to capture.
     pub scope: Scope,
+}
+
+/// Capture of DNS, and the names of addresses. `RawDns` describes the fields.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct DnsConfig {
+    pub capture: bool,
+    pub resolvers: Vec<ipnet::IpNet>,
+    pub resolve_names_in_rules: bool,
 }
 
 /// Where events come from.

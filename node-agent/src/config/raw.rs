@@ -19,6 +19,9 @@ pub(super) struct RawConfig {
     pub(super) node: RawNode,
     pub(super) rules: RawRules,
     pub(super) capture: RawCapture,
+    pub(super) dns: RawDns,
+    pub(super) hashes: RawHashes,
+    pub(super) indicators: RawIndicators,
     pub(super) kubernetes_audit: RawKubernetesAudit,
     pub(super) containers: RawContainers,
     pub(super) uplink: RawUplink,
@@ -211,6 +214,38 @@ pub(super) struct RawScope {
     pub(super) cgroup: Option<Located<PathBuf>>,
     /// Process ID: only this process and its descendants.
     pub(super) process_tree: Option<Located<u32>>,
+}
+
+/// DNS queries and answers, and the names of addresses in fields such as `fd.sip.name`.
+#[derive(Debug, Default, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields, default)]
+pub(super) struct RawDns {
+    /// Capture the DNS packets of all processes. Default: true.
+    pub(super) capture: Option<bool>,
+    /// Addresses or networks of servers whose answers may name an address, besides the servers in
+    /// the resolv.conf of the host or the container. Default: none.
+    pub(super) resolvers: Vec<Located<String>>,
+    /// Also resolve each name that a rule compares with `fd.sip.name`, as Falco does. The owner of
+    /// a domain can see these queries. Default: false.
+    pub(super) resolve_names_in_rules: bool,
+}
+
+/// The SHA-256 of executables and scripts.
+#[derive(Debug, Default, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields, default)]
+pub(super) struct RawHashes {
+    /// How long an alert from warning up may wait for `proc.exe.sha256` and `proc.script.sha256`,
+    /// at most 10s. With 0s, alerts get no hashes. Default: 500ms.
+    pub(super) alert_timeout: Option<Located<TimeSpan>>,
+}
+
+/// Lists of addresses, networks, domains and hashes, for the fields `indicator.*`.
+#[derive(Debug, Default, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields, default)]
+pub(super) struct RawIndicators {
+    /// Files with one indicator in each line, or directories of them. A file is read again when it
+    /// changes. Default: /etc/tiercel/indicators.d.
+    pub(super) files: Option<Vec<PathBuf>>,
 }
 
 /// Audit events of a Kubernetes API server, for rules with `source: k8s_audit`.

@@ -1,10 +1,11 @@
 //! Converts the parsed file to the configuration: applies defaults, and checks ranges and
 //! dependencies between keys.
 
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 use std::time::Duration;
 
+use ipnet::IpNet;
 use tiercel_alert::{Redactor, SecretPattern};
 use tiercel_config::{ByteSize, Document, Located, TimeSpan};
 use tiercel_detection::TimeFormat;
@@ -13,15 +14,15 @@ use tiercel_proto::bundle::PublicKey;
 
 use super::outputs::{fallback, outputs};
 use super::raw::{
-    RawAuditWebhook, RawCapture, RawConfig, RawContainers, RawEventDrops, RawKubernetesApi,
+    RawAuditWebhook, RawCapture, RawConfig, RawContainers, RawDns, RawEventDrops, RawKubernetesApi,
     RawNode, RawScope, RawSource, RawTls, RawUplink,
 };
 use super::rules::rules;
 use super::values::{address, existing_file};
 use super::{
-    BundlesConfig, CaptureConfig, CaptureSource, Config, DropAction, DropPolicy, JoinConfig,
-    KubernetesAuditConfig, Scope, SelfProtectionConfig, SpoolConfig, TlsFiles, UplinkConfig,
-    WebhookConfig, WebhookTls,
+    BundlesConfig, CaptureConfig, CaptureSource, Config, DEFAULT_INDICATORS, DnsConfig, DropAction,
+    DropPolicy, JoinConfig, KubernetesAuditConfig, Scope, SelfProtectionConfig, SpoolConfig,
+    TlsFiles, UplinkConfig, WebhookConfig, WebhookTls,
 };
 use crate::capture::CGROUP_RATE_LIMIT_DEFAULT;
 use crate::containers::{ApiServer, ContainerOptions, RuntimeSockets};
@@ -33,11 +34,15 @@ const RING_BUFFER_SIZES: std::ops::RangeInclusive<ByteSize> = ByteSize(4096)..=B
 const SPOOL_SIZE_DEFAULT: ByteSize = ByteSize(512 << 20);
 /// The spool needs room for one segment; a smaller spool could not hold a single batch.
 const SPOOL_SIZE_MIN: ByteSize = ByteSize(1 << 20);
-/// The longest wait for container metadata. A longer wait would delay alerts too much.
+/// The longest wait for container metadata or a hash. A longer wait would delay alerts too much.
 const METADATA_TIMEOUT_MAX: TimeSpan = TimeSpan(Duration::from_secs(10));
+/// Half a second suffices to hash a program of 100 MB, and is too short for a person to notice.
+const HASH_TIMEOUT_DEFAULT: TimeSpan = TimeSpan(Duration::from_millis(500));
+const HASH_TIMEOUTS: std::ops::RangeInclusive<TimeSpan> =
+    TimeSpan(Duration::ZERO)..=METADATA_TIMEOUT_MAX;
 /// Falco's port, so that probes and scrapers that are set up for Falco keep working.
 const WEBSERVER_LISTEN_DEFAULT: SocketAddr =
-    SocketAddr::new(std::net::IpAddr::V4(std::net::Ipv4Addr::LOCALHOST), 8765);
+    SocketAddr::new(IpAddr::V4(std::net::Ipv4Addr::LOCALHOST), 8765);
 /// Falco's URL path, so that an existing webhook configuration only has to change the host and
 /// port.
 const AUDIT_PATH_DEFAULT: &str = "/k8s-audit";
@@ -85,6 +90,18 @@ pub(super) fn validate(raw: RawConfig, host_name: &str, document: &mut Document)
         threads: usize::from(raw.rules.threads).try_into().ok(),
         rules: rules(raw.rules, kubernetes_audit.is_on(), document),
         capture: capture(raw.capture, document),
+        dns: dns(&raw.dns, document),
+        hash_timeout: document
+            .in_range(
+                raw.hashes.alert_timeout,
+                HASH_TIMEOUTS,
+                HASH_TIMEOUT_DEFAULT,
+            )
+            .0,
+        indicator_files: raw
+            .indicators
+            .files
+            .unwrap_or_else(|| vec![DEFAULT_INDICATORS.into()]),
         kubernetes_audit,
         containers: containers(raw.containers, api, document),
         uplink,
@@ -176,6 +193,26 @@ fn capture(raw: RawCapture, document: &mut Document) -> CaptureConfig {
         kernel_filtering: raw.kernel_filtering.unwrap_or(true),
         event_drops: event_drops(raw.event_drops, document),
         scope: scope(raw.scope, document),
+    }
+}
+
+fn dns(raw: &RawDns, document: &mut Document) -> DnsConfig {
+    let mut resolvers = Vec::new();
+    for resolver in &raw.resolvers {
+        let address = resolver.value.parse::<IpAddr>().map(IpNet::from);
+        match address.or_else(|_| resolver.value.parse()) {
+            Ok(network) => resolvers.push(network),
+            Err(_) => document.error(
+                resolver,
+                "expected an address or a network, such as 10.96.0.0/24",
+            ),
+        }
+    }
+
+    DnsConfig {
+        capture: raw.capture.unwrap_or(true),
+        resolvers,
+        resolve_names_in_rules: raw.resolve_names_in_rules,
     }
 }
 

@@ -8,6 +8,7 @@ use tiercel_detection::event::{AuditEvent, Event};
 use tiercel_detection::field::{FieldFlags, FieldId};
 use tiercel_detection::{OutputContext, RuleSet};
 
+use super::awaiting_hashes::AwaitingHashes;
 use super::engine_pool::EnginePool;
 use super::event_drops::DroppedEvents;
 use super::pending_events::{HOST, PendingCounts, PendingEvents};
@@ -44,6 +45,7 @@ pub struct Detector {
     threads: NonZeroUsize,
     context: OutputContext,
     pending: PendingEvents,
+    awaiting_hashes: AwaitingHashes,
     received: u64,
     evaluated: u64,
     audit_events: u64,
@@ -66,12 +68,16 @@ impl Detector {
         threads: NonZeroUsize,
     ) -> Self {
         prepare(&mut enricher, &rules);
+        let mut awaiting_hashes = AwaitingHashes::new(enricher.host_state().cloned());
+        awaiting_hashes.set_rules(&rules);
+
         Self {
             enricher,
             engines: EnginePool::new(rules, context.clone(), threads),
             threads,
             context,
             pending: PendingEvents::new(0),
+            awaiting_hashes,
             received: 0,
             evaluated: 0,
             audit_events: 0,
@@ -84,6 +90,12 @@ impl Detector {
     pub fn set_metadata_timeout(&mut self, timeout: Duration) {
         let ticks = timeout.as_nanos().div_ceil(TICK.as_nanos());
         self.pending = PendingEvents::new(u32::try_from(ticks).unwrap_or(u32::MAX));
+    }
+
+    /// Adds the hashes of their executable and script to alerts from warning up, which wait for
+    /// them at most for this time. With zero, which is the default, alerts get no hashes.
+    pub fn set_hash_timeout(&mut self, timeout: Duration) {
+        self.awaiting_hashes.set_alert_timeout(timeout);
     }
 
     /// Processes events in the order of their timestamps.
@@ -102,6 +114,7 @@ impl Detector {
     pub fn tick(&mut self) -> Vec<Alert> {
         self.enricher.update_containers();
         self.enricher.continue_resync_when_idle();
+        self.awaiting_hashes.advance_time(TICK);
         self.pending.tick(|id| {
             if **id == *HOST {
                 self.enricher.awaits_any_name()
@@ -136,16 +149,24 @@ impl Detector {
         alerts
     }
 
-    /// Evaluates all delayed events.
+    /// Evaluates all delayed events, and returns all delayed alerts.
     pub fn finish(&mut self) -> Vec<Alert> {
         let delayed = self.pending.drain();
-        self.evaluate_delayed(delayed)
+        let mut alerts = self.evaluate_delayed(delayed);
+
+        // An event that has stopped waiting for its hash can raise an alert that waits for it.
+        while !self.awaiting_hashes.is_empty() {
+            self.awaiting_hashes.expire();
+            alerts.extend(self.evaluate_delayed(Vec::new()));
+        }
+        alerts
     }
 
     /// Replaces the rules. Keeps the process table, the delayed events, and the state of the
     /// correlations that have not changed.
     pub fn replace_rules(&mut self, rules: RuleSet) {
         prepare(&mut self.enricher, &rules);
+        self.awaiting_hashes.set_rules(&rules);
         let previous = std::mem::replace(
             &mut self.engines,
             EnginePool::new(rules, self.context.clone(), self.threads),
@@ -173,6 +194,11 @@ impl Detector {
         self.pending.counts()
     }
 
+    /// Returns the number of alerts and events that have gone on before their hashes were ready.
+    pub fn late_hashes(&self) -> u64 {
+        self.awaiting_hashes.late()
+    }
+
     /// Returns the counters of all events.
     pub fn counters(&self) -> DetectCounters {
         let out_of_scope = self.enricher.counters().out_of_scope;
@@ -187,6 +213,8 @@ impl Detector {
 
     fn evaluate_or_delay(&mut self, mut event: Event) {
         if self.enricher.awaits_metadata(&event) {
+            // The process may have exited when its metadata arrives.
+            self.awaiting_hashes.request_for(&event);
             let Some(due) = self.pending.delay(event) else {
                 return;
             };
@@ -194,7 +222,14 @@ impl Detector {
         }
         // The name service may have answered since the event was built.
         self.enricher.complete_names(&mut event);
-        self.engines.evaluate(event);
+        self.evaluate_or_await_hashes(event);
+    }
+
+    #[inline]
+    fn evaluate_or_await_hashes(&mut self, event: Event) {
+        if let Some(event) = self.awaiting_hashes.delay_event(event) {
+            self.engines.evaluate(event);
+        }
     }
 
     fn evaluate_ready(&mut self) -> Vec<Alert> {
@@ -205,15 +240,22 @@ impl Detector {
     }
 
     /// Adds the metadata that has arrived to the delayed events, and evaluates them. Returns their
-    /// alerts, together with those of all other events since the previous call.
+    /// alerts, together with those of all other events since the previous call, except for the
+    /// alerts that wait for a hash.
     fn evaluate_delayed(&mut self, delayed: Vec<Event>) -> Vec<Alert> {
         for mut event in delayed {
             self.enricher.complete(&mut event);
+            self.evaluate_or_await_hashes(event);
+        }
+        for event in self.awaiting_hashes.ready_events() {
             self.engines.evaluate(event);
         }
-        let mut alerts = Vec::new();
-        self.engines.finish(self.pending.oldest(), &mut alerts);
-        alerts
+
+        let oldest_of_each = [self.pending.oldest(), self.awaiting_hashes.oldest_event()];
+        let mut raised = Vec::new();
+        self.engines
+            .finish(oldest_of_each.into_iter().flatten().min(), &mut raised);
+        self.awaiting_hashes.pass_alerts(raised)
     }
 }
 

@@ -15,6 +15,7 @@ use tiercel_detection::correlation::{CorrelationCounters, Hit};
 use tiercel_detection::event::{AuditEvent, Event};
 use tiercel_detection::{Engine, OutputContext, RuleSet};
 
+use super::awaiting_hashes::RaisedAlert;
 use super::hit_queue::HitQueue;
 
 /// Events in one chunk: about 50 µs of work, ten times the cost of waking a thread.
@@ -35,7 +36,7 @@ pub fn default_threads() -> NonZeroUsize {
 pub struct EnginePool {
     engine: Engine,
     workers: Option<Workers>,
-    alerts: Vec<Alert>,
+    alerts: Vec<RaisedAlert>,
     hits: HitQueue,
 }
 
@@ -53,7 +54,7 @@ struct Workers {
     /// Chunks in the queue or being evaluated.
     pending: usize,
     /// The alerts since the last call of `finish`, each list with the position of its chunk.
-    results: Vec<(usize, Vec<Alert>)>,
+    results: Vec<(usize, Vec<RaisedAlert>)>,
     /// Allocations of evaluated chunks, for reuse.
     spare: Vec<Vec<Event>>,
 }
@@ -67,7 +68,7 @@ struct Chunk {
 #[derive(Debug)]
 struct Evaluated {
     position: usize,
-    alerts: Vec<Alert>,
+    alerts: Vec<RaisedAlert>,
     /// The hits of correlations, each with the index of its event in `events`.
     hits: Vec<(usize, SmallVec<[Hit; 2]>)>,
     /// The events are returned so that the thread that created them also drops them. The reference
@@ -125,7 +126,7 @@ impl EnginePool {
     #[inline]
     pub fn evaluate(&mut self, event: Event) {
         match &mut self.workers {
-            None => match self.engine.evaluate_rules(&event, &mut self.alerts) {
+            None => match evaluate_rules(&mut self.engine, &event, &mut self.alerts) {
                 [] => {}
                 hits => self.hits.add((event, hits.into())),
             },
@@ -136,15 +137,21 @@ impl EnginePool {
     /// Finishes the evaluation of all events, and appends the alerts since the last call: first the
     /// alerts of rules, then those of correlations, each in the order of their events.
     ///
-    /// `delayed` is the number of the oldest event that still waits for metadata. Correlations get
-    /// only the events before it.
-    pub fn finish(&mut self, delayed: Option<u64>, alerts: &mut Vec<Alert>) {
+    /// `delayed` is the number of the oldest event that still waits for metadata or a hash.
+    /// Correlations get only the events before it.
+    pub fn finish(&mut self, delayed: Option<u64>, alerts: &mut Vec<RaisedAlert>) {
         if let Some(workers) = &mut self.workers {
             workers.finish(&mut self.engine, &mut self.hits, &mut self.alerts);
         }
         alerts.append(&mut self.alerts);
         while let Some((event, hits)) = self.hits.next(delayed) {
-            self.engine.correlate(&event, &hits, alerts);
+            let mut raised = Vec::new();
+            self.engine.correlate(&event, &hits, &mut raised);
+            alerts.extend(
+                raised
+                    .into_iter()
+                    .map(|alert| RaisedAlert::new(alert, &event)),
+            );
         }
     }
 
@@ -220,7 +227,7 @@ impl Workers {
     }
 
     /// Evaluates or awaits all remaining chunks, and appends the alerts in the order of the events.
-    fn finish(&mut self, engine: &mut Engine, hits: &mut HitQueue, alerts: &mut Vec<Alert>) {
+    fn finish(&mut self, engine: &mut Engine, hits: &mut HitQueue, alerts: &mut Vec<RaisedAlert>) {
         if !self.next.is_empty() {
             let chunk = self.take_chunk();
             self.collect(chunk.evaluate(engine), hits);
@@ -273,12 +280,27 @@ impl Workers {
     }
 }
 
+/// Appends the alerts of plain rules for an event, and returns its hits.
+#[inline]
+fn evaluate_rules<'a>(
+    engine: &'a mut Engine,
+    event: &Event,
+    alerts: &mut Vec<RaisedAlert>,
+) -> &'a [Hit] {
+    let mut raised = Vec::new();
+    let hits = engine.evaluate_rules(event, &mut raised);
+    for alert in raised {
+        alerts.push(RaisedAlert::new(alert, event));
+    }
+    hits
+}
+
 impl Chunk {
     fn evaluate(self, engine: &mut Engine) -> Evaluated {
         let mut alerts = Vec::new();
         let mut hits = Vec::new();
         for (index, event) in self.events.iter().enumerate() {
-            let event_hits = engine.evaluate_rules(event, &mut alerts);
+            let event_hits = evaluate_rules(engine, event, &mut alerts);
             if !event_hits.is_empty() {
                 hits.push((index, event_hits.into()));
             }

@@ -26,6 +26,7 @@ pub(super) struct DetectMetrics {
     delayed: Counter,
     without_metadata: Counter,
     pending: Gauge,
+    late_hashes: Counter,
     enrich: EnrichMetrics,
     unordered: Counter,
     correlations: BTreeMap<Text, CorrelationMetrics>,
@@ -130,6 +131,10 @@ impl Default for DetectMetrics {
                 "tiercel_agent_container_events_without_metadata_total",
                 "Events evaluated without container metadata because containers.metadata_timeout expired.",
             ),
+            late_hashes: counter(
+                "tiercel_agent_late_hashes_total",
+                "Alerts and events that went on without a hash, because it was not ready in time.",
+            ),
             pending: gauge(
                 "tiercel_agent_container_events_pending",
                 "Events that are delayed until the metadata of their container is available.",
@@ -177,6 +182,7 @@ impl DetectMetrics {
         self.delayed.absolute(pending.delayed);
         self.without_metadata.absolute(pending.without_metadata);
         self.pending.set(pending.pending as f64);
+        self.late_hashes.absolute(detector.late_hashes());
 
         self.enrich.publish(detector.enricher());
         self.unordered.absolute(detector.engines().unordered());

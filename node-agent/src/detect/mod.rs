@@ -2,6 +2,7 @@
 //! outputs.
 
 pub mod actor;
+mod awaiting_hashes;
 mod detector;
 mod engine_pool;
 mod event_drops;
@@ -10,6 +11,7 @@ mod metrics;
 mod pending_events;
 mod statistics;
 
+pub use awaiting_hashes::RaisedAlert;
 pub use detector::{DetectCounters, Detector, TICK};
 pub use engine_pool::{EnginePool, default_threads};
 pub use event_drops::DroppedEvents;

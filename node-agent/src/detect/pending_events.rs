@@ -173,6 +173,7 @@ mod tests {
             parameters: Parameters::new(),
             fd: None,
             context: EventContext::default(),
+            dns: None,
             path_aliases: Vec::new(),
             details: None,
         }

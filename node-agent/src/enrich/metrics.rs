@@ -1,4 +1,4 @@
-//! Metrics of enrichment: the process table, containers and lookups of container metadata.
+//! Metrics of enrichment: the process table, DNS, containers and lookups of container metadata.
 
 use metrics::{Counter, Gauge};
 
@@ -7,6 +7,9 @@ use crate::metrics::{counter, counter_with, gauge};
 
 /// Results of metadata lookups, as values of the label `result`.
 const LOOKUP_RESULTS: [&str; 4] = ["found", "unknown", "failed", "rejected"];
+
+/// Kinds of DNS packets, as values of the label `kind`.
+const DNS_KINDS: [&str; 4] = ["query", "answer", "foreign_answer", "malformed"];
 
 /// Metrics of an [`Enricher`].
 #[derive(Debug)]
@@ -23,6 +26,9 @@ pub struct EnrichMetrics {
     lookups: Counter,
     lookup_retries: Counter,
     lookup_results: [Counter; 4],
+    /// In the order of [`DNS_KINDS`].
+    dns_packets: [Counter; 4],
+    dns_names_evicted: Counter,
 }
 
 impl Default for EnrichMetrics {
@@ -83,6 +89,14 @@ impl Default for EnrichMetrics {
                     &[("result", result)],
                 )
             }),
+            dns_packets: DNS_KINDS.map(|kind| {
+                let description = "Captured DNS packets, by kind. A foreign answer is not from a configured resolver, and names no address.";
+                counter_with("tiercel_agent_dns_packets_total", description, &[("kind", kind)])
+            }),
+            dns_names_evicted: counter(
+                "tiercel_agent_dns_names_evicted_total",
+                "Names of addresses that were forgotten because a table was full.",
+            ),
         }
     }
 }
@@ -98,6 +112,13 @@ impl EnrichMetrics {
         for (counter, (_, count)) in self.corrections.iter().zip(counters.corrections.by_kind()) {
             counter.absolute(count);
         }
+
+        let dns = counters.dns;
+        let packets = [dns.queries, dns.answers, dns.foreign_answers, dns.malformed];
+        for (counter, count) in self.dns_packets.iter().zip(packets) {
+            counter.absolute(count);
+        }
+        self.dns_names_evicted.absolute(dns.names_evicted);
 
         self.containers.set(counters.containers as f64);
         let (table, lookups) = enricher.container_counts();

@@ -2,10 +2,11 @@
 //! containers, file names and Falco's parameters.
 //!
 //! Start reading at [`Enricher::handle`]. The enricher keeps tables of processes, containers,
-//! accounts and sockets, and gets everything that is not in an event from a [`Host`].
+//! accounts, sockets and DNS names, and gets everything that is not in an event from a [`Host`].
 
 mod accounts;
 mod container_table;
+mod dns;
 mod enricher;
 mod file_identity;
 mod host;
@@ -16,12 +17,14 @@ mod on_demand;
 mod origin;
 mod parameters;
 mod process;
+mod recent;
 mod sockets;
 #[cfg(test)]
 mod tests;
 
 pub use accounts::name_service;
 pub use container_table::TableCounts;
+pub use dns::DnsCounts;
 pub use enricher::{Corrections, Counters, Enricher, Options};
 pub use host::recording::{Answer, AnswerLog, HostRecorder, HostRecording};
 pub use host::{
@@ -30,7 +33,7 @@ pub use host::{
 };
 pub use linux_host::LinuxHost;
 pub use metrics::EnrichMetrics;
-pub use on_demand::OnDemandState;
+pub use on_demand::{OnDemandState, Sha256};
 pub use process::PROCESSES_MAX;
 
 /// All lookups that worker processes can run. A worker finds a lookup in this list by its name.
@@ -40,6 +43,7 @@ pub const LOOKUPS: &[&dyn crate::helper::AnyLookup] = &[
     &linux_host::accounts::OF_CONTAINER,
     &linux_host::accounts::IN_DIRECTORY,
     &linux_host::accounts::OF_HOST,
+    &linux_host::resolv_conf::SERVERS,
     &linux_host::resolve::RESOLVE,
     &linux_host::scan::BRIEF,
     &linux_host::scan::PROCESS,
@@ -50,4 +54,5 @@ pub const LOOKUPS: &[&dyn crate::helper::AnyLookup] = &[
     &on_demand::FD_KINDS,
     &on_demand::REMOTE_ADDRESS,
     &on_demand::RESOURCES,
+    &on_demand::hashes::file::SHA256_OF,
 ];

@@ -182,6 +182,7 @@ pub(super) fn descriptor(number: i64, socket: &SocketObject, state: SocketState)
             local,
             remote: state.peer,
             connected: state.connected,
+            remote_name: None,
             server_is_local: None,
         }),
         ..FileDescriptor::default()

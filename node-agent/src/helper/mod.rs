@@ -17,7 +17,7 @@ mod worker;
 use crate::host_files::{NamedFile, NamedFilesQuery, named_files};
 
 pub use lookup::{AnyLookup, Lookup};
-pub(crate) use pool::{report_health, reset_budget, start};
+pub(crate) use pool::{new_worker, report_health, reset_budget, start};
 pub use serve::{COMMAND, Role, serve};
 pub(crate) use worker::{Supervisor, Worker};
 

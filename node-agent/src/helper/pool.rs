@@ -77,7 +77,7 @@ pub(crate) fn start(lookups: &'static [&dyn AnyLookup]) -> std::io::Result<()> {
 }
 
 /// Starts a worker process, or a thread if the supervisor fails to start a process.
-fn new_worker() -> Option<Worker> {
+pub(crate) fn new_worker() -> Option<Worker> {
     let process = Worker::start(Role::Files);
 
     let failed_at = process.is_err().then(Instant::now);

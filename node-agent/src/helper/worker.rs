@@ -130,7 +130,7 @@ impl Worker {
     }
 
     /// Returns whether the worker has neither answered nor exited since a call timed out.
-    pub(super) fn is_stuck(&self) -> bool {
+    pub(crate) fn is_stuck(&self) -> bool {
         recv(&self.0, &mut [0; 1], RecvFlags::DONTWAIT | RecvFlags::PEEK)
             .is_err_and(|error| error == rustix::io::Errno::AGAIN)
     }

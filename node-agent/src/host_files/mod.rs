@@ -19,7 +19,8 @@ use nix::fcntl::{OFlag, OpenHow, ResolveFlag, openat2};
 pub use named_files::NamedFile;
 pub(crate) use named_files::{NAMED_PATHS_MAX, NamedFilesQuery, named_files};
 pub(crate) use namespaces::{
-    MOUNT_NAMESPACE, PID_NAMESPACE, USER_NAMESPACE, host_namespaces, mount_namespace, namespaces,
+    MOUNT_NAMESPACE, NET_NAMESPACE, PID_NAMESPACE, USER_NAMESPACE, host_namespaces,
+    mount_namespace, namespaces,
 };
 pub(crate) use nested::{
     is_agent_alone, is_nested_namespace_hidden, nested_pid_namespace, parents,

@@ -7,6 +7,7 @@ use super::host_proc;
 /// Positions in the array that [`namespaces`] returns. Kernel events use the same order.
 pub(crate) const PID_NAMESPACE: usize = 0;
 pub(crate) const MOUNT_NAMESPACE: usize = 1;
+pub(crate) const NET_NAMESPACE: usize = 2;
 pub(crate) const USER_NAMESPACE: usize = 3;
 
 /// Returns the inode numbers of the pid, mount, net and user namespaces of a process; 0 for those

@@ -65,6 +65,8 @@ impl Recorder {
             anyhow::bail!("failed to start capture: {}", verdict.reason);
         }
 
+        source.capture_dns();
+
         let runtimes = Lookups::start(ContainerOptions::default())
             .context("failed to start container metadata lookups")?;
         let host = if self.environment {

@@ -1,9 +1,10 @@
 //! Which rules are active: reads, reloads and reports rule files, artifacts of registries, and the
-//! rule bundles of the cluster.
+//! rule bundles and exceptions of the cluster.
 
 mod artifacts;
 pub mod builtin;
 mod bundles;
+mod exceptions;
 mod express;
 mod files;
 mod inventory;
@@ -18,6 +19,7 @@ mod watch;
 
 pub use artifacts::Artifacts;
 pub use bundles::Bundles;
+pub use exceptions::{ActiveExceptions, Exceptions};
 pub use express::Express;
 pub(crate) use express::Request;
 pub(crate) use files::with_contents;

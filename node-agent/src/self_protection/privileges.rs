@@ -2,7 +2,11 @@
 //!
 //! Capabilities belong to a thread and are inherited by new threads, so they are dropped before the
 //! agent starts any thread. The agent keeps the capabilities for loading BPF programs, because
-//! changed rules may need other programs.
+//! changed rules may need other programs. Only the programs for DNS need more, and are attached by
+//! a [`PrivilegedThread`].
+
+use std::sync::mpsc::{SyncSender, sync_channel};
+use std::thread::JoinHandle;
 
 use anyhow::Context as _;
 use rustix::thread::{
@@ -23,6 +27,40 @@ const NEEDED: CapabilitySet = CapabilitySet::BPF
     .union(CapabilitySet::SYS_PTRACE)
     .union(CapabilitySet::DAC_READ_SEARCH)
     .union(CapabilitySet::DAC_OVERRIDE);
+
+/// A thread that was started before the capabilities were dropped, and so still has all of them.
+/// It does one job and then exits.
+#[derive(Debug)]
+pub struct PrivilegedThread {
+    jobs: SyncSender<Box<dyn FnOnce() + Send>>,
+    thread: JoinHandle<()>,
+}
+
+impl PrivilegedThread {
+    /// Starts the thread. Must be called before [`restrict`].
+    ///
+    /// # Errors
+    /// If no thread can be started.
+    pub fn start() -> std::io::Result<Self> {
+        let (jobs, received) = sync_channel::<Box<dyn FnOnce() + Send>>(1);
+        let thread = std::thread::Builder::new().name("privileged".to_owned());
+        let thread = thread.spawn(move || {
+            if let Ok(job) = received.recv() {
+                job();
+            }
+        })?;
+        Ok(Self { jobs, thread })
+    }
+
+    /// Runs a job, and returns its result after the thread has exited.
+    pub fn run<T: Send + 'static>(self, job: impl FnOnce() -> T + Send + 'static) -> T {
+        let (results, result) = sync_channel(1);
+        let job = Box::new(move || drop(results.send(job())));
+        self.jobs.send(job).expect("the thread waits for its job");
+        self.thread.join().expect("a panic ends the agent");
+        result.recv().expect("the job has sent its result")
+    }
+}
 
 /// Returns the capabilities to keep with this configuration.
 fn kept(config: &Config) -> CapabilitySet {

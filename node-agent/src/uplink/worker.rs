@@ -39,10 +39,11 @@ const SYNC_INTERVAL: Duration = Duration::from_millis(500);
 /// The status that the worker updates after each step.
 pub(super) type SharedStatus = Arc<Mutex<UplinkStatus>>;
 
-/// The latest messages about rule bundles in both directions. Clones share them.
+/// The latest messages about rule bundles and exceptions in both directions. Clones share them.
 #[derive(Debug, Clone, Default)]
 pub struct BundleExchange {
     wanted: watch::Sender<Option<v1::UseBundle>>,
+    exceptions: watch::Sender<Option<v1::UseExceptions>>,
     status: watch::Sender<Option<v1::BundleStatus>>,
 }
 
@@ -50,6 +51,11 @@ impl BundleExchange {
     /// Returns the last message of the cluster.
     pub fn wanted(&self) -> Option<v1::UseBundle> {
         self.wanted.borrow().clone()
+    }
+
+    /// Returns the exceptions that the cluster has sent since the previous call.
+    pub fn take_exceptions(&self) -> Option<v1::UseExceptions> {
+        self.exceptions.send_replace(None)
     }
 
     /// Sets the status of the bundle in heartbeats. A change triggers a heartbeat at once.
@@ -350,6 +356,10 @@ impl Worker {
             }
             forward_response::Kind::UseBundle(wanted) => {
                 self.bundles.wanted.send_replace(Some(wanted));
+                None
+            }
+            forward_response::Kind::UseExceptions(wanted) => {
+                self.bundles.exceptions.send_replace(Some(wanted));
                 None
             }
             forward_response::Kind::SendRules(v1::SendRules {}) => {

@@ -97,11 +97,11 @@ fn evaluate(events: &[Event], rules: &RuleSet, lengths: &[usize], threads: usize
             .for_each(|event| engines.evaluate(event.clone()));
         engines.finish(None, &mut alerts);
         if later.is_empty() {
-            return alerts;
+            break;
         }
         rest = later;
     }
-    alerts
+    alerts.into_iter().map(|raised| raised.alert).collect()
 }
 
 #[test]
@@ -142,6 +142,7 @@ fn hits_that_wait_for_a_delayed_event_survive_a_reload() {
     after.continue_from(before);
     after.evaluate(events[0].clone());
     after.finish(None, &mut alerts);
+    let alerts = Vec::from_iter(alerts.into_iter().map(|raised| raised.alert));
     assert!(
         alerts == expected,
         "{} alerts differ from the expected {}",

@@ -8,7 +8,9 @@
 
 mod containers;
 mod correlations;
+mod dns;
 mod falco;
+mod hashes;
 mod host;
 mod hung_mount;
 mod nested;

@@ -54,7 +54,8 @@ pub use cluster::{
 pub use common::{Empty, ErrorCode, ErrorDetails, ErrorResponse};
 pub use config::{Config, ConfigChange, ConfigQuery, ConfigVersion, ConfigVersions, NewConfig};
 pub use exceptions::{
-    Exception, ExceptionField, ExceptionOperator, ExceptionPreview, Exceptions, NewException,
+    Exception, ExceptionField, ExceptionOperator, ExceptionPreview, ExceptionSignature,
+    ExceptionState, Exceptions, NewException,
 };
 pub use findings::{
     Duplicates, Finding, FindingIncident, Findings, NewNote, NewView, Note, NoteSubjectKind, Notes,

@@ -14,7 +14,8 @@ use std::time::Duration;
 
 use serde_json::Value;
 use tiercel_tests::harness::workloads::attack_steps::{
-    AttackStep, AttackTest, STEPS_LIMIT, is_complete, missed, print_errors, write_script,
+    AttackStep, AttackTest, HASHES_LIMIT, STEPS_LIMIT, is_complete, missed, print_errors,
+    write_script,
 };
 use tiercel_tests::harness::{
     Container, Rootfs, missing_kernel_support, official_rules, run_bounded, skip, wait_for,
@@ -76,7 +77,9 @@ fn every_attack_triggers_its_rule() {
         threads.spawn(|| attack_container(&test));
     });
 
-    // Each series of attacks ends with a marker alert. Once both have arrived, so have all others.
+    // Each series of attacks ends with a marker alert. Once both have arrived, so have all others,
+    // because even an alert that waits for a hash has had enough time.
+    thread::sleep(HASHES_LIMIT);
     let is_on_host = |alert: &Value| alert["output_fields"]["container.id"] == "host";
     let alerts = wait_for(
         "the last markers of host and container",

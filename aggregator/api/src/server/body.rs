@@ -1,4 +1,6 @@
-//! Limits for the texts in the bodies of requests.
+//! Checks of the texts and times in the bodies of requests.
+
+use tiercel_state::UnixMillis;
 
 use crate::ApiError;
 
@@ -15,4 +17,14 @@ pub(crate) fn bounded_text(name: &str, text: String) -> Result<String, ApiError>
             format!("at most {TEXT_BYTES_MAX} bytes"),
         )),
     }
+}
+
+/// Parses a time in RFC 3339. `name` is the member of the body that contains it.
+pub(crate) fn parse_time(name: &'static str, text: &str) -> Result<UnixMillis, ApiError> {
+    let time = text.parse::<jiff::Timestamp>();
+    let time = time
+        .map_err(|error| ApiError::parameter(name, error, "a time such as 2026-01-31T12:00:00Z"))?;
+    Ok(UnixMillis(
+        u64::try_from(time.as_millisecond()).unwrap_or(0),
+    ))
 }

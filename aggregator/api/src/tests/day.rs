@@ -70,13 +70,18 @@ fn with_shells(alerts: &[[&str; 5]]) -> Scenario {
     scenario
 }
 
-/// Returns why there can be no exception for the alerts that match.
-async fn rejection(day: &Scenario, condition: &str) -> Value {
+/// Tests an exception for the alerts that match. `request` has further members of the request.
+async fn preview(day: &Scenario, condition: &str, mut request: Value) -> Value {
     let alerts = day.list_alerts(&[("condition", condition)]).await;
-    let request = json!({"fingerprints": each(&alerts, "/fingerprint")});
+    request["fingerprints"] = json!(each(&alerts, "/fingerprint"));
     let (status, preview) = day.post("/exceptions/preview", request).await;
     assert_eq!(status, StatusCode::OK, "{preview}");
-    preview["rejection"].clone()
+    preview
+}
+
+/// Returns why there can be no exception for the alerts that match.
+async fn rejection(day: &Scenario, condition: &str) -> Value {
+    preview(day, condition, json!({})).await["rejection"].take()
 }
 
 /// Returns the first incident of each of the first three rows of the queue.
@@ -733,14 +738,82 @@ async fn image_or_top_directory_is_too_wide_for_an_exception() {
         ["etc", "Warning", "a", "sh motd", "/etc/motd"],
         ["log", "Warning", "a", "sh 1", "/var/log/app/1"],
         ["log", "Warning", "a", "sh 2", "/var/log/app/2"],
+        [
+            "masked",
+            "Warning",
+            "a",
+            "curl https://ci:***@example.org",
+            "",
+        ],
     ]);
-    for wide in ["rule = shell", "rule = etc"] {
-        assert!(
-            text(&rejection(&day, wide).await).contains("that all alerts have in common"),
-            "{wide}"
-        );
-    }
+    let too_wide = "needs exact files, addresses or commands";
+    assert!(text(&rejection(&day, "rule = shell").await).contains(too_wide));
+    assert!(text(&rejection(&day, "rule = masked").await).contains(too_wide));
     assert_eq!(rejection(&day, "rule = log").await, Value::Null);
+
+    // The files in /etc are listed, and cannot be replaced by their directory.
+    let listed = preview(&day, "rule = etc", json!({})).await;
+    assert_eq!(listed["rejection"], Value::Null);
+    assert!(text(&listed["condition"]).contains(r#"fd.name in ("/etc/hosts", "/etc/motd")"#));
+    for (name, operator, value, rejection) in [
+        ("fd.name", "startswith", "/etc/", too_wide),
+        ("fd.name", "startswith", "/etc//", too_wide),
+        ("fd.name", "endswith", "s", too_wide),
+        ("fd.name", "=", "/etc/other", "matches no alert"),
+        (
+            "proc.exepath",
+            "startswith",
+            "/bin/s",
+            "needs the exact path",
+        ),
+    ] {
+        let edits = json!({"edits": [{"name": name, "operator": operator, "values": [value]}]});
+        let edited = preview(&day, "rule = etc", edits).await;
+        assert!(text(&edited["rejection"]).contains(rejection), "{edited}");
+    }
+}
+
+#[tokio::test]
+async fn backup_with_a_date_in_its_command_gets_an_exception_for_its_files() {
+    let day = with_shells(&[
+        ["read", "Warning", "a", "tar czf etc-27.tgz", "/etc/shadow"],
+        ["read", "Warning", "a", "tar czf etc-27.tgz", "/etc/gshadow"],
+        ["read", "Warning", "a", "tar czf etc-28.tgz", "/etc/shadow"],
+        ["read", "Warning", "a", "tar czf etc-28.tgz", "/etc/gshadow"],
+    ]);
+
+    let offered = preview(&day, "rule = read", json!({})).await;
+    assert_eq!(
+        (&offered["rejection"], &offered["alerts"]),
+        (&Value::Null, &json!(4))
+    );
+    assert!(
+        !text(&offered["condition"]).contains("proc.cmdline"),
+        "{offered}"
+    );
+}
+
+#[tokio::test]
+async fn exception_for_one_host_ignores_the_incidents_of_others() {
+    let day = with_shells(&[
+        ["id", "Warning", "a", "sh -c id", ""],
+        ["id", "Warning", "b", "sh -c id", ""],
+    ]);
+    let everywhere = preview(&day, "hostname = a", json!({})).await;
+    assert!(text(&everywhere["rejection"]).contains("not resolved as expected"));
+    assert_eq!(everywhere["seen_on"], json!(["a"]));
+
+    let limited = preview(&day, "hostname = a", json!({"hosts": ["a"]})).await;
+    assert_eq!(
+        (&limited["rejection"], &limited["alerts"]),
+        (&Value::Null, &json!(1))
+    );
+
+    let over = json!({"hosts": ["a"], "expires_at": "1970-01-01T00:00:00Z"});
+    assert_eq!(
+        preview(&day, "hostname = a", over).await["rejection"],
+        "it has expired"
+    );
 }
 
 #[tokio::test]
@@ -804,7 +877,7 @@ async fn exception_needs_resolved_incidents_and_is_a_rule_file() {
             )
             .await;
         assert!(
-            text(&wide["rejection"]).contains("needs the path of the executable"),
+            text(&wide["rejection"]).contains("an exception needs"),
             "{wide}"
         );
     }

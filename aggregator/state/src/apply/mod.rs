@@ -37,20 +37,20 @@ use crate::delivery::dead_letters::DeadLetters;
 use crate::delivery::outbox::Outbox;
 use crate::fleet::agent_tokens::AgentTokens;
 use crate::fleet::agents::Agents;
+use crate::fleet::exceptions::Exceptions;
 use crate::fleet::producers::{BatchError, BatchStart, Producers};
 use crate::fleet::rule_bundles::RuleBundles;
 use crate::suppress::inhibition::InhibitionSources;
 use crate::suppress::rate_limits::RateLimits;
 use crate::suppress::silences::Silences;
-use crate::triage::exceptions::Exceptions;
 use crate::triage::incidents::Incidents;
 use crate::triage::notes::Notes;
 use crate::triage::views::Views;
 use crate::{
     Admission, AgentChange, AgentToken, AgentUpdates, Applied, Archives, AuthorKind, Batch,
-    BatchReply, Command, ConfigVersions, Counters, DIRECT_SPOOL, Effect, Exception, Incident,
-    IncidentStatus, Item, LinkKey, Note, Numbering, Policy, Reply, Revocations, RuleSets, Sender,
-    Silence, StoredAlert, UnixMillis, User, View,
+    BatchReply, Command, ConfigVersions, Counters, DIRECT_SPOOL, Effect, Incident, IncidentStatus,
+    Item, LinkKey, Note, Numbering, Policy, Reply, Revocations, RuleSets, Sender, Silence,
+    StoredAlert, UnixMillis, User, View,
 };
 
 /// How often inactive entries are removed.
@@ -296,9 +296,8 @@ impl State {
         self.incidents.expired_at()
     }
 
-    /// Proposed and accepted exceptions by ID.
-    pub fn exceptions(&self) -> &BTreeMap<Text, Exception> {
-        &self.exceptions.0
+    pub fn exceptions(&self) -> &Exceptions {
+        &self.exceptions
     }
 
     /// Number of the last change of a listed incident. Mere repetitions of its findings are none.

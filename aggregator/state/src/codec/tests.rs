@@ -211,17 +211,20 @@ fn commands() -> Vec<Command> {
     let fields = vec![ExceptionField {
         name: "fd.name".into(),
         operator: "=".into(),
-        value: "/a".into(),
+        values: vec!["/a".into()],
     }];
     let [rule, reason, author] = ["shell", "normal", ""].map(Into::into);
     let exception = Exception {
         rule,
         is_correlation: false,
         fields,
+        hosts: vec!["web-1".into()],
+        expires_at: None,
         reason,
         author,
         proposed_at: at,
         accepted_by: None,
+        signed: None,
     };
     let action = UserAction::ChangeException {
         id: "e".into(),

@@ -1,7 +1,8 @@
-//! The agents: their state, tokens, rules and spools.
+//! The agents: their state, tokens, rules, exceptions and spools.
 
 pub(crate) mod agent_tokens;
 pub(crate) mod agents;
+pub(crate) mod exceptions;
 pub(crate) mod producers;
 pub(crate) mod revocations;
 pub(crate) mod rule_bundles;

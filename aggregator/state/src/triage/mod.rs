@@ -1,7 +1,6 @@
-//! What people see and decide: incidents with their findings, exceptions, notes and saved views.
+//! What people see and decide: incidents with their findings, notes and saved views.
 
 pub(crate) mod decision;
-pub(crate) mod exceptions;
 pub(crate) mod finding;
 pub(crate) mod incident;
 pub(crate) mod incidents;

@@ -22,6 +22,7 @@ export type Counters = Schemas["Counters"];
 export type Decided = Schemas["Decided"];
 export type ErrorResponse = Schemas["ErrorResponse"];
 export type Exception = Schemas["Exception"];
+export type ExceptionField = Schemas["ExceptionField"];
 export type ExceptionPreview = Schemas["ExceptionPreview"];
 export type Exceptions = Schemas["Exceptions"];
 export type Facet = Schemas["Facet"];

@@ -222,8 +222,10 @@ test("a rule bundle shows its changes, and an admin rolls it back", async () => 
   const file = (program: string) =>
     `- rule: Miner\n  desc: d\n  condition: evt.type = execve and proc.name = ${program}\n  output: o\n  priority: ERROR\n`;
   rules(["keygen", process.env.TIERCEL_SIGNING_KEY ?? ""]);
-  rules(["push", "-", "--trial=0s"], file("xmrig"));
-  rules(["push", "-", "--canary=canary=true", `--comment=${HOSTILE}`], file("minerd"));
+  // The bundles lack the default rules that the agent runs.
+  const push = ["push", "-", "--remove-rules"];
+  rules([...push, "--trial=0s"], file("xmrig"));
+  rules([...push, "--canary=canary=true", `--comment=${HOSTILE}`], file("minerd"));
   await page.goto("/rules");
   await page.getByRole("link", { name: "Version 2" }).click();
   await page.getByText(/^\+.*minerd/).waitFor();

@@ -70,6 +70,8 @@ impl Fields for AuditEventView<'_> {
             | Class::Origin
             | Class::Descriptor
             | Class::Path
+            | Class::Dns
+            | Class::Indicator
             | Class::Poll
             | Class::Container
             | Class::Kubernetes

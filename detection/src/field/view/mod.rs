@@ -3,6 +3,7 @@
 mod capability;
 mod container;
 mod descriptor;
+mod dns;
 mod errno;
 mod event_view;
 mod generic;
@@ -32,6 +33,8 @@ impl<'a> EventView<'a> {
             Class::Event
             | Class::Descriptor
             | Class::Path
+            | Class::Dns
+            | Class::Indicator
             | Class::Poll
             | Class::Kubernetes
             | Class::Internal => false,
@@ -171,6 +174,8 @@ impl Fields for EventView<'_> {
             Class::User | Class::Group => process::account(*self, field.id),
             Class::Origin => origin_value(self.event, field.id),
             Class::Descriptor => descriptor::value(*self, field),
+            Class::Dns => dns::value(self.event.dns.as_deref()?, field.id),
+            Class::Indicator => on_demand::indicator(self.event, field.id),
             Class::Path => paths::value(*self, field.id),
             Class::Container => container::value(*self, field),
             Class::Poll => poll::value(*self, field.id),

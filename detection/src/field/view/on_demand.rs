@@ -4,10 +4,10 @@ use tiercel_alert::Text;
 
 use super::super::{Argument, FieldId, Value};
 use super::event_view::EventView;
-use crate::event::{Descriptors, Event, FdKind, HostState, kinds};
+use crate::event::{Descriptors, Endpoint, Event, FdKind, HashedFile, HostState, Socket, kinds};
 
-/// Returns the value of a field about the threads, descriptors, memory or CPU time of the process.
-/// These are not part of the event, and are read from the host now.
+/// Returns the value of a field about the threads, descriptors, memory, CPU time or hashes of the
+/// process. These are not part of the event, and are read from the host now.
 #[expect(
     clippy::wildcard_enum_match_arm,
     reason = "the other fields are handled elsewhere or never set"
@@ -39,6 +39,8 @@ pub(super) fn process(view: EventView<'_>, id: FieldId) -> Option<Value<'_>> {
         FieldId::ThreadCpu => cpu(|[user, system]| user + system),
         FieldId::ThreadCpuUser => cpu(|[user, _]| user),
         FieldId::ThreadCpuSystem => cpu(|[_, system]| system),
+        FieldId::ProcExeSha256 => sha256(event, HashedFile::Executable),
+        FieldId::ProcScriptSha256 => sha256(event, HashedFile::Script),
         FieldId::ProcStdinName => name(descriptor(event, 0)?),
         FieldId::ProcStdoutName => name(descriptor(event, 1)?),
         FieldId::ProcStderrName => name(descriptor(event, 2)?),
@@ -47,6 +49,20 @@ pub(super) fn process(view: EventView<'_>, id: FieldId) -> Option<Value<'_>> {
         FieldId::ProcStderrType => kind(descriptor(event, 2)?),
         _ => None,
     }
+}
+
+fn sha256<'a>(event: &Event, file: HashedFile) -> Option<Value<'a>> {
+    Some(Value::owned(host(event)?.sha256(event, file)?.to_string()))
+}
+
+/// Returns the value of `indicator.list` or `indicator.value`.
+pub(super) fn indicator<'a>(event: &Event, id: FieldId) -> Option<Value<'a>> {
+    let found = host(event)?.indicator(event)?;
+    Some(Value::owned(if id == FieldId::IndicatorList {
+        found.list.to_string()
+    } else {
+        found.value
+    }))
 }
 
 fn host(event: &Event) -> Option<&dyn HostState> {
@@ -168,35 +184,53 @@ pub(super) fn any_host_name(
     if view.event.fd.as_ref().is_none_or(|fd| fd.kind.is_none()) {
         return false;
     }
-    match host_names(view, id) {
-        Some(names) if !names.is_empty() => names.iter().any(|name| test(&Value::text(name))),
+
+    let observed = observed_name(view.event, id);
+    let resolved = resolved_names(view.event, id).unwrap_or_default();
+    if observed.is_none() && resolved.is_empty() {
         // As in Falco, every descriptor has a name, which can be empty.
-        _ => test(&Value::text("")),
+        return test(&Value::text(""));
     }
+
+    let mut names = observed.into_iter().chain(&*resolved);
+    names.any(|name| test(&Value::text(name)))
 }
 
 /// Returns the first host name of one end of the socket, for outputs.
 pub(super) fn host_name(view: EventView<'_>, id: FieldId) -> Option<Value<'_>> {
-    host_names(view, id)?
-        .first()
-        .map(|name| Value::owned(name.to_string()))
+    if let Some(name) = observed_name(view.event, id) {
+        return Some(Value::text(name));
+    }
+    let resolved = resolved_names(view.event, id)?;
+    Some(Value::owned(resolved.first()?.to_string()))
 }
 
+/// Returns the name from a DNS answer, if the field is about the remote end of the socket.
+fn observed_name(event: &Event, id: FieldId) -> Option<&Text> {
+    let socket = event.fd.as_ref()?.socket.as_ref()?;
+    let name = socket.remote_name.as_ref()?;
+    (Some(named_end(socket, id)?) == socket.remote).then_some(name)
+}
+
+/// Returns the names in rules that the agent itself has resolved to the address of the field.
+fn resolved_names(event: &Event, id: FieldId) -> Option<std::sync::Arc<[Text]>> {
+    let socket = event.fd.as_ref()?.socket.as_ref()?;
+    host(event)?.names_of(named_end(socket, id)?.address)
+}
+
+/// Returns the end of a socket whose host name the field is.
 #[expect(
     clippy::wildcard_enum_match_arm,
     reason = "the function is called only for host names"
 )]
-fn host_names(view: EventView<'_>, id: FieldId) -> Option<std::sync::Arc<[Text]>> {
-    let host = host(view.event)?;
-    let socket = view.event.fd.as_ref()?.socket.as_ref()?;
-    let end = match id {
+fn named_end(socket: &Socket, id: FieldId) -> Option<Endpoint> {
+    match id {
         FieldId::FdCipName => socket.client(),
         FieldId::FdSipName => socket.server(),
         FieldId::FdLipName => socket.if_ends_are_known(socket.local),
         FieldId::FdRipName => socket.if_ends_are_known(socket.remote),
         _ => None,
-    };
-    host.names_of(end?.address)
+    }
 }
 
 fn is_main(event: &Event) -> bool {

@@ -54,6 +54,14 @@ impl HostState for FakeHost {
         (number == 0).then(|| (FdKind::Pipe, "pipe:[7]".into()))
     }
 
+    fn sha256(&self, _: &Event, _: crate::event::HashedFile) -> Option<Text> {
+        None
+    }
+
+    fn indicator(&self, _: &Event) -> Option<crate::event::IndicatorMatch> {
+        None
+    }
+
     fn names_of(&self, address: IpAddr) -> Option<std::sync::Arc<[Text]>> {
         self.count();
         self.names

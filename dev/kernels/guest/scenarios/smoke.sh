@@ -12,6 +12,9 @@ create_container "$linker" "/system.slice/docker-$linker.scope" ln -s /etc/shado
 cp /usr/bin/true /dev/shm/dropped
 cp /usr/bin/true /root/backdoor
 touch /root/.bash_history
+rm -f /etc/resolv.conf
+echo 'nameserver 127.0.0.1' >/etc/resolv.conf
+resolver
 mount_host_directories
 
 check "doctor passes" doctor
@@ -23,9 +26,15 @@ attack 'Program run from shared memory' /dev/shm/dropped argument
 attack 'Setuid bit set on a file' chmod u+s /root/backdoor
 attack 'Shell history removed' rm /root/.bash_history
 
+# Nothing listens at the address that the resolver returns.
+expect 'Named connection' host 'busybox nc named.test 80'
+busybox nc named.test 80 2>/dev/null
+
 expect "$shadow_rule" "${reader:0:12}" 'cat /etc/shadow'
 run_container "$reader"
 expect 'Link to a sensitive file created' "${linker:0:12}" 'ln -s /etc/shadow /link'
 run_container "$linker"
 
 stop_and_check_alerts
+read -r hash_of_cat _ < <(sha256sum /usr/bin/cat)
+check "the agent hashes programs" grep -q -F "\"proc.exe.sha256\":\"$hash_of_cat" "$results.alerts"

@@ -59,6 +59,7 @@ pub(super) fn build(
             .has_fd()
             .then(|| descriptor(state, call, kind, old_name)),
         context: EventContext::default(),
+        dns: None,
         path_aliases: Vec::new(),
         details: Some(details),
     }

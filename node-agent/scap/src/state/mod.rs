@@ -100,8 +100,7 @@ impl CaptureState {
     /// Limits the events and their fields to what the rules need; the other events still update the
     /// state.
     pub fn set_rules(&mut self, rules: &RuleSet) {
-        let is_resource =
-            |field: FieldId| field.field().flags.has(FieldFlags::LATE) && !field.is_host_name();
+        let is_resource = |field: FieldId| field.field().flags.has(FieldFlags::LATE);
         self.needed = Needed {
             events: rules.required_kinds(),
             resources: rules.kinds_that_read(is_resource),

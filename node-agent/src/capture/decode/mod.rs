@@ -4,13 +4,15 @@ mod address;
 mod tail;
 mod text;
 
+use std::net::IpAddr;
+
 use tiercel_ebpf::abi;
 
 use self::tail::{Tail, is_cut};
 use self::text::empty;
 use super::kernel_event::{
-    CgroupChange, Class, Dup, Entry, Exec, Exit, Fork, KernelEvent, KernelEventData, Network, Open,
-    PathCall, PathChange, Scalar,
+    CgroupChange, Class, Dns, Dup, Entry, Exec, Exit, Fork, KernelEvent, KernelEventData, Network,
+    Open, PathCall, PathChange, Scalar,
 };
 
 /// A record that cannot be decoded.
@@ -42,6 +44,7 @@ pub fn kernel_event(bytes: &[u8]) -> Result<KernelEvent, Malformed> {
         abi::RECORD_SCALAR => scalar(bytes),
         abi::RECORD_PATH_CHANGE => path_change(bytes),
         abi::RECORD_CGROUP => cgroup(bytes),
+        abi::RECORD_DNS => dns(bytes),
         other => return Err(Malformed::Kind(other)),
     }
     .ok_or(Malformed::Short(bytes.len()))?;
@@ -236,13 +239,25 @@ fn cgroup(bytes: &[u8]) -> Option<KernelEventData> {
     }))
 }
 
+fn dns(bytes: &[u8]) -> Option<KernelEventData> {
+    let record = abi::DnsRecord::read(bytes)?;
+    let tail = Tail::after::<abi::DnsRecord>(bytes);
+    Some(KernelEventData::Dns(Dns {
+        data: tail.bytes(record.message).to_vec(),
+        server: IpAddr::from(record.server).to_canonical(),
+        is_answer: record.flags & abi::DNS_ANSWER != 0,
+        is_over_tcp: record.flags & abi::DNS_OVER_TCP != 0,
+        net_namespace: record.net_namespace,
+    }))
+}
+
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;
 
     use super::*;
 
-    const KINDS: std::ops::RangeInclusive<u16> = 0..=11;
+    const KINDS: std::ops::RangeInclusive<u16> = 0..=12;
 
     proptest! {
         #[test]
@@ -261,11 +276,11 @@ mod tests {
         ) {
             bytes[48..50].copy_from_slice(&kind.to_ne_bytes());
             bytes[54] = class;
-            prop_assert_eq!(kernel_event(&bytes).is_ok(), (1..=10).contains(&kind));
+            prop_assert_eq!(kernel_event(&bytes).is_ok(), (1..=11).contains(&kind));
         }
 
         #[test]
-        fn truncated_records_do_not_panic(kind in 1u16..11, length in 0usize..300) {
+        fn truncated_records_do_not_panic(kind in 1u16..12, length in 0usize..300) {
             let mut bytes = vec![0xffu8; 300];
             bytes[48..50].copy_from_slice(&kind.to_ne_bytes());
             bytes[54] = abi::CLASS_BULK;

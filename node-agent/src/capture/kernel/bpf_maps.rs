@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use aya::Ebpf;
 use aya::maps::{Array, HashMap, MapData, MapError, PerCpuArray};
-use tiercel_ebpf::abi::{CallRow, CgroupAccount, ClassCounters};
+use tiercel_ebpf::abi::{COUNTERS_OF_DNS, CallRow, CgroupAccount, ClassCounters};
 
 use super::cgroups::CgroupNames;
 use super::filter_maps::FilterMaps;
@@ -107,11 +107,15 @@ impl BpfMaps {
 
     /// Reads the counters of all CPUs, and of the cgroups that caused drops.
     pub(super) fn drops(&mut self) -> Result<DropReport, BpfMapError> {
-        // The map has one entry, with a value for each CPU. The second 0 means no flags.
+        // Each entry of the map has a value for each CPU. The second 0 means no flags.
         let cpus = self.counters.get(&0, 0).map_err(failed("counters"))?;
+        let of_dns = self
+            .counters
+            .get(&COUNTERS_OF_DNS, 0)
+            .map_err(failed("counters"))?;
         let classes: Vec<_> = (0..)
-            .zip(cpus.iter())
-            .flat_map(|(cpu, counters)| class_drops(cpu, &counters.0))
+            .zip(cpus.iter().zip(of_dns.iter()))
+            .flat_map(|(cpu, (counters, of_dns))| class_drops(cpu, &counters.0, &of_dns.0))
             .collect();
         let untracked = cpus.iter().map(|counters| counters.0.untracked).sum();
         // The array `filtered` is indexed by the `FILTERED_*` constants of the BPF programs.
@@ -174,16 +178,16 @@ fn write_numbers(
     Ok(changed)
 }
 
-fn class_drops(cpu: u16, counters: &ClassCounters) -> [ClassDrops; 3] {
+fn class_drops(cpu: u16, counters: &ClassCounters, of_dns: &ClassCounters) -> [ClassDrops; 3] {
     // The arrays of counters are indexed by the `CLASS_*` constants, which have this order.
     let classes = [Class::Critical, Class::Normal, Class::Bulk];
     std::array::from_fn(|index| ClassDrops {
         class: classes[index],
         cpu,
-        captured: counters.captured[index],
-        dropped: counters.dropped[index],
+        captured: counters.captured[index] + of_dns.captured[index],
+        dropped: counters.dropped[index] + of_dns.dropped[index],
         rate_limited: if classes[index] == Class::Bulk {
-            counters.rate_limited
+            counters.rate_limited + of_dns.rate_limited
         } else {
             0
         },

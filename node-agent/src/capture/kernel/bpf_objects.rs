@@ -48,7 +48,9 @@ impl BpfObjects {
         let id = |key| fdinfo_number(text, key);
         if let Some(link) = id("link_id") {
             self.links.insert(link);
-            self.attached.extend(id("prog_id"));
+            // The link to a cgroup remains after another process has detached it.
+            let is_detached = fdinfo_number(text, "cgroup_id") == Some(0_u64);
+            self.attached.extend(id("prog_id").filter(|_| !is_detached));
         } else if let Some(map) = id("map_id") {
             self.maps.insert(map);
         } else {

@@ -16,6 +16,7 @@ use tiercel_alert::Text;
 use tiercel_detection::event::kinds;
 
 use super::bpf_objects::skipped_runs;
+use super::dns;
 use super::kernel_support::{self, has_type};
 use super::loader::find;
 use super::perf_event::{self, PerfEventError};
@@ -428,6 +429,8 @@ pub(super) struct Hooks {
     attachment: Attachment,
     preemptible: Preemptible,
     slots: Vec<Slot>,
+    /// The state of the programs for DNS; `None` unless they were requested.
+    dns: Option<HookState>,
 }
 
 impl Hooks {
@@ -449,6 +452,7 @@ impl Hooks {
             attachment,
             preemptible,
             slots: slots.collect(),
+            dns: None,
         }
     }
 
@@ -486,6 +490,15 @@ impl Hooks {
         for slot in self.slots.iter_mut().filter(|slot| slot.is_pending(calls)) {
             slot.attach(&mut self.object, self.attachment, self.preemptible, btf);
         }
+    }
+
+    pub(super) fn dns_state(&self) -> Option<&HookState> {
+        self.dns.as_ref()
+    }
+
+    /// Attaches the programs for DNS.
+    pub(super) fn attach_dns(&mut self) {
+        self.dns = Some(dns::attach(&mut self.object));
     }
 
     /// Loads the needed programs in parallel, because the kernel's verification takes time.
@@ -543,7 +556,8 @@ impl Hooks {
         }
     }
 
-    /// Attaches hooks that another process has detached.
+    /// Attaches hooks that another process has detached. The hook for DNS can only be marked as
+    /// failed, because the agent has given up the capability for it.
     pub(super) fn restore(&mut self) -> io::Result<Vec<Repair>> {
         let attached = BpfObjects::read()?.attached;
         let mut repairs = Vec::new();
@@ -551,6 +565,14 @@ impl Hooks {
             if slot.restore(&mut self.object, &attached) {
                 repairs.push(Repair::Hook(slot.program.tracepoint));
             }
+        }
+
+        if matches!(self.dns, Some(HookState::Attached(_)))
+            && !dns::is_attached(&self.object, &attached)
+        {
+            let reason = "another process has detached the programs for DNS; restart the agent";
+            self.dns = Some(HookState::Failed(reason.to_owned()));
+            tracing::error!("{reason}");
         }
         Ok(repairs)
     }
@@ -596,6 +618,7 @@ impl Hooks {
                 Some(Link::Missing(state)) => state.clone(),
             },
         });
+        let dns_hook = self.dns.clone().map(|state| dns::hook(state, calls));
         let programs_sha256 = self.programs_sha256();
 
         let mut notes = kernel_support::notes();
@@ -611,7 +634,7 @@ impl Hooks {
         }));
 
         CapabilityMatrix {
-            hooks: hooks.collect(),
+            hooks: hooks.chain(dns_hook).collect(),
             notes,
             sees_only_itself: crate::host_files::is_agent_alone(),
             captures_syscalls: Need::Syscalls.reason(calls).is_some(),

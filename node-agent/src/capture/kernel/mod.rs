@@ -4,6 +4,7 @@
 mod bpf_maps;
 mod bpf_objects;
 mod cgroups;
+mod dns;
 mod enforcement;
 mod error;
 mod filter_maps;
@@ -288,6 +289,13 @@ impl KernelSource {
         })
     }
 
+    /// Captures DNS too, if this thread has `CAP_NET_ADMIN` and the node has cgroup v2. The hook
+    /// `dns` in [`Source::capabilities`] has the result.
+    pub fn capture_dns(&mut self) {
+        self.hooks.attach_dns();
+        self.update_capabilities();
+    }
+
     /// Returns the iterator over all processes; `None` if this kernel does not support it.
     pub fn take_process_iter(&mut self) -> Option<ProcessIter> {
         self.process_iter.take()
@@ -376,8 +384,9 @@ impl Source for KernelSource {
     }
 
     fn verify_hooks(&mut self) -> Result<Vec<Repair>, SourceError> {
+        let dns_before = self.hooks.dns_state().cloned();
         let mut repairs = self.hooks.restore().map_err(SourceError::BpfObjects)?;
-        if !repairs.is_empty() {
+        if !repairs.is_empty() || self.hooks.dns_state() != dns_before.as_ref() {
             self.update_capabilities();
         }
 

@@ -994,7 +994,7 @@ pub fn number_of(kind: EventKind) -> Option<u32> {
 
 /// Returns all event types that the BPF programs can capture: system calls and tracepoints.
 pub fn recorded_kinds() -> KindSet {
-    let tracepoints = [
+    let of_other_hooks = [
         kinds::EXECVE,
         kinds::CLONE,
         kinds::CLONE3,
@@ -1002,10 +1002,12 @@ pub fn recorded_kinds() -> KindSet {
         kinds::VFORK,
         kinds::PROCEXIT,
         kinds::ASYNCEVENT,
+        kinds::DNS,
+        kinds::DNS_QUERY,
     ];
     CALLS
         .iter()
         .map(|call| call.kind)
-        .chain(tracepoints)
+        .chain(of_other_hooks)
         .collect()
 }

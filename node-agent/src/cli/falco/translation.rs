@@ -124,6 +124,11 @@ impl FalcoConfig {
         configure_containers(&mut config.containers, &settings.plugins);
         config.capture.event_drops = settings.drops.clone();
 
+        // Falco's alerts have only the fields of their outputs, and its allow lists rely on its own
+        // lookups of names.
+        config.hash_timeout = Duration::ZERO;
+        config.dns.resolve_names_in_rules = true;
+
         // The kernel is not captured if system calls are disabled, or do not come from a live
         // engine.
         if !settings.syscalls || settings.engine != EngineKind::Live {

@@ -1,6 +1,7 @@
 //! Counters of enrichment.
 
 use super::Corrections;
+use crate::enrich::dns::DnsCounts;
 
 /// Counters of enrichment.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -29,4 +30,5 @@ pub struct Counters {
     pub unknown_syscalls: u64,
     /// Events of processes outside the captured process tree.
     pub out_of_scope: u64,
+    pub dns: DnsCounts,
 }

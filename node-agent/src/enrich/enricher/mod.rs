@@ -3,18 +3,21 @@
 
 mod container_start;
 mod counters;
+mod dns;
 mod names;
 mod open_logins;
 mod process_lookup;
 mod resync;
 mod state_update;
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use ipnet::IpNet;
 use rustc_hash::FxHashMap;
 use tiercel_alert::{Text, Timestamp};
 use tiercel_detection::event::{
-    Container, Event, EventContext, EventKind, HostState, KindSet, PathAlias, Process,
+    Container, DnsMessage, Event, EventContext, EventKind, HostState, KindSet, PathAlias, Process,
     SyscallInterface, Trust, kind_of, kinds,
 };
 
@@ -24,6 +27,7 @@ use crate::capture::Scope;
 use crate::capture::kernel_event::{Entry, Fork, KernelEvent, KernelEventData};
 use crate::containers::LookupCounts;
 use crate::enrich::accounts::{AccountScope, Accounts};
+use crate::enrich::dns::ObservedNames;
 use crate::enrich::file_identity::FileIdentities;
 use crate::enrich::host::{Host, Snapshot};
 use crate::enrich::lookup::LookupBudget;
@@ -32,7 +36,7 @@ use crate::enrich::on_demand::OnDemandState;
 use crate::enrich::parameters::{self, Built, ParameterContext};
 use crate::enrich::process::{ProcessInstance, ProcessTable};
 use crate::enrich::sockets::SocketTable;
-use crate::host_files::{INITIAL_PID_NAMESPACE, PID_NAMESPACE};
+use crate::host_files::{INITIAL_PID_NAMESPACE, NET_NAMESPACE, PID_NAMESPACE};
 use open_logins::OpenLogins;
 use resync::Resync;
 
@@ -54,6 +58,10 @@ pub struct Options {
     pub event_kinds: KindSet,
     /// Provides host state that rules read during evaluation; `None` during a replay.
     pub host_state: Option<Arc<OnDemandState>>,
+    /// Whether `host_state` resolves the host names in rules itself, as Falco does.
+    pub resolves_names_in_rules: bool,
+    /// DNS servers that may name addresses, besides those in `resolv.conf`.
+    pub further_resolvers: Vec<IpNet>,
     /// Provides the users and groups that are not in the files of the host; `None` during a replay.
     pub name_service: Option<&'static NameService>,
     /// The parent process of the agent's workers. Their open events are ignored: workers open files
@@ -83,6 +91,8 @@ impl Default for Options {
             process_tree: None,
             event_kinds: KindSet::all(),
             host_state: None,
+            resolves_names_in_rules: false,
+            further_resolvers: Vec::new(),
             name_service: None,
             supervisor_pid: None,
         }
@@ -104,6 +114,7 @@ pub struct Enricher {
     containers: Containers,
     identities: FileIdentities,
     sockets: SocketTable,
+    observed_names: ObservedNames,
     open_logins: OpenLogins,
     host: Box<dyn Host>,
     options: Options,
@@ -132,6 +143,10 @@ impl Enricher {
             containers: Containers::new(snapshot.namespaces),
             identities: FileIdentities::default(),
             sockets: SocketTable::default(),
+            observed_names: ObservedNames::new(
+                snapshot.namespaces[NET_NAMESPACE],
+                options.further_resolvers.clone(),
+            ),
             open_logins: OpenLogins::default(),
             host,
             options,
@@ -180,15 +195,19 @@ impl Enricher {
 
     /// Sets whether rules read host state during evaluation, and the host names in the rules.
     /// Called when the rules change.
-    pub fn set_host_state_use(
-        &mut self,
-        reads_host_state: bool,
-        host_names: impl IntoIterator<Item = Text>,
-    ) {
+    pub fn set_host_state_use(&mut self, reads_host_state: bool, host_names: BTreeSet<Text>) {
         self.reads_host_state = reads_host_state;
-        if let Some(host_state) = &self.options.host_state {
+        if self.options.resolves_names_in_rules
+            && let Some(host_state) = &self.options.host_state
+        {
+            self.reads_host_state |= !host_names.is_empty();
             host_state.set_host_names(host_names);
         }
+    }
+
+    /// Returns the state that rules read during evaluation; `None` during a replay.
+    pub fn host_state(&self) -> Option<&Arc<OnDemandState>> {
+        self.options.host_state.as_ref()
     }
 
     /// Sets whether rules read `fs.path.written` or a similar field. Called when the rules change.
@@ -204,6 +223,7 @@ impl Enricher {
             processes_evicted: table.evicted,
             processes_replaced: table.replaced,
             corrections: self.resync.counts(),
+            dns: self.observed_names.counts(),
             ..self.counters
         }
     }
@@ -282,7 +302,9 @@ impl Enricher {
         self.ensure_process(id, kernel_event);
         self.update_state(id, kernel_event);
 
-        let mut event = self.build_event(id, kernel_event);
+        let dns = self.observe_dns(id, kernel_event);
+
+        let mut event = self.build_event(id, kernel_event, dns);
         if let Some(event) = &mut event {
             self.find_missing_names(id, event, kernel_event.boot_ns);
 
@@ -322,8 +344,13 @@ impl Enricher {
         self.identities.refresh_if_old(now_ns, self.host.as_mut());
     }
 
-    /// Builds the event, unless it is filtered.
-    fn build_event(&mut self, id: ProcessInstance, kernel_event: &KernelEvent) -> Option<Event> {
+    /// Builds the event, unless it is filtered. `dns` is the message in the kernel event, if any.
+    fn build_event(
+        &mut self,
+        id: ProcessInstance,
+        kernel_event: &KernelEvent,
+        dns: Option<Box<DnsMessage>>,
+    ) -> Option<Event> {
         let Some(kind) = event_kind(&kernel_event.data) else {
             self.counters.unknown_syscalls += 1;
             return None;
@@ -352,9 +379,15 @@ impl Enricher {
         // `build` returns the part of the event that depends on its type, and fills `path_aliases`.
         let lineage = self.processes.lineage(id);
         let mut path_aliases = Vec::new();
-        let built = self.build(kind, &process, &lineage, kernel_event, &mut path_aliases)?;
+        let mut built = match &dns {
+            Some(message) => parameters::dns(kind, message),
+            None => self.build(kind, &process, &lineage, kernel_event, &mut path_aliases)?,
+        };
         if !is_required {
             return None;
+        }
+        if let Some(fd) = &mut built.fd {
+            self.name_remote_end(fd, &process, kernel_event.boot_ns);
         }
 
         let time = Timestamp(self.boot_offset_ns.saturating_add(kernel_event.boot_ns));
@@ -373,6 +406,7 @@ impl Enricher {
             result: built.result,
             parameters: built.parameters,
             fd: built.fd,
+            dns,
             path_aliases,
             context,
             details: None,
@@ -456,7 +490,8 @@ impl Enricher {
             KernelEventData::Dup(dup) => parameters::dup(kind, dup, &mut context),
             KernelEventData::Scalar(call) => parameters::scalar(kind, call, &mut context),
             KernelEventData::PathChange(change) => parameters::path_change(change),
-            KernelEventData::Cgroup(_) => return None,
+            // A packet of DNS gets here only if it contains no message.
+            KernelEventData::Cgroup(_) | KernelEventData::Dns(_) => return None,
         })
     }
 }
@@ -492,6 +527,8 @@ fn event_kind(data: &KernelEventData) -> Option<EventKind> {
         KernelEventData::Dup(dup) => kind_of(dup.syscall),
         KernelEventData::Scalar(call) => kind_of(call.syscall),
         KernelEventData::PathChange(_) => Some(kinds::ASYNCEVENT),
+        KernelEventData::Dns(packet) if packet.is_answer => Some(kinds::DNS),
+        KernelEventData::Dns(_) => Some(kinds::DNS_QUERY),
         KernelEventData::Cgroup(_) => None,
     }
 }

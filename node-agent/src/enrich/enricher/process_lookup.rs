@@ -36,7 +36,8 @@ impl Enricher {
             | KernelEventData::Dup(_)
             | KernelEventData::Scalar(_)
             | KernelEventData::PathChange(_)
-            | KernelEventData::Cgroup(_) => false,
+            | KernelEventData::Cgroup(_)
+            | KernelEventData::Dns(_) => false,
         };
         if skips_lookup || self.processes.get(id).is_some() {
             return;

@@ -207,6 +207,10 @@ pub trait Host: Send + std::fmt::Debug {
     /// Returns the address of the client if this process of an SSH server has a connection.
     fn ssh_client(&mut self, pid: u32) -> Option<IpAddr>;
 
+    /// Returns the DNS servers in the `resolv.conf` of the first of these processes that is still
+    /// running. Without processes, returns the servers of the host.
+    fn resolvers(&mut self, pids: &[u32]) -> Option<Vec<IpAddr>>;
+
     /// Returns whether systemd has a unit with this name, such as `logrotate.timer`.
     fn has_unit(&mut self, unit: &Text) -> bool;
 

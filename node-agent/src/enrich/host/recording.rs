@@ -37,6 +37,8 @@ pub enum Answer {
     SshClient(u32, Option<IpAddr>),
     /// The answer of [`Host::has_unit`].
     HasUnit(Text, bool),
+    /// The answer of [`Host::resolvers`].
+    Resolvers(Vec<u32>, Option<Vec<IpAddr>>),
 }
 
 /// Records the answers of another host.
@@ -136,6 +138,13 @@ impl Host for HostRecorder {
         found
     }
 
+    fn resolvers(&mut self, pids: &[u32]) -> Option<Vec<IpAddr>> {
+        let found = self.host.resolvers(pids);
+        self.answers
+            .add(Answer::Resolvers(pids.to_vec(), found.clone()));
+        found
+    }
+
     fn has_unit(&mut self, unit: &Text) -> bool {
         let exists = self.host.has_unit(unit);
         self.answers.add(Answer::HasUnit(unit.clone(), exists));
@@ -163,6 +172,7 @@ pub struct HostRecording {
     container_updates: VecDeque<Vec<ContainerUpdate>>,
     ssh_clients: FxHashMap<u32, VecDeque<Option<IpAddr>>>,
     units: FxHashMap<Text, VecDeque<bool>>,
+    resolvers: FxHashMap<Vec<u32>, VecDeque<Option<Vec<IpAddr>>>>,
 }
 
 impl HostRecording {
@@ -196,6 +206,9 @@ impl HostRecording {
                 self.ssh_clients.entry(pid).or_default().push_back(found)
             }
             Answer::HasUnit(unit, exists) => self.units.entry(unit).or_default().push_back(exists),
+            Answer::Resolvers(pids, found) => {
+                self.resolvers.entry(pids).or_default().push_back(found)
+            }
         }
     }
 }
@@ -241,6 +254,10 @@ impl Host for HostRecording {
 
     fn ssh_client(&mut self, pid: u32) -> Option<IpAddr> {
         self.ssh_clients.get_mut(&pid)?.pop_front()?
+    }
+
+    fn resolvers(&mut self, pids: &[u32]) -> Option<Vec<IpAddr>> {
+        self.resolvers.get_mut(pids)?.pop_front()?
     }
 
     fn has_unit(&mut self, unit: &Text) -> bool {

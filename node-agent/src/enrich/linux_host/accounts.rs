@@ -181,7 +181,7 @@ fn device_and_inode(path: &Path) -> Option<(u64, u64)> {
     Some((metadata.dev(), metadata.ino()))
 }
 
-fn read_text(root: &fs::File, path: &str, bytes_max: u64) -> Option<String> {
+pub(super) fn read_text(root: &fs::File, path: &str, bytes_max: u64) -> Option<String> {
     let bytes = read_in_root(root, path, bytes_max)?;
     Some(String::from_utf8_lossy(&bytes).into_owned())
 }

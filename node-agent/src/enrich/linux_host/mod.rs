@@ -5,6 +5,7 @@
 
 pub(super) mod accounts;
 mod cgroups;
+pub(super) mod resolv_conf;
 pub(super) mod resolve;
 pub(super) mod scan;
 pub(super) mod units;
@@ -263,6 +264,11 @@ impl Host for LinuxHost {
 
     fn ssh_client(&mut self, pid: u32) -> Option<IpAddr> {
         self.look_up(&REMOTE_ADDRESS, pid, pid)?
+    }
+
+    fn resolvers(&mut self, pids: &[u32]) -> Option<Vec<IpAddr>> {
+        let subject = pids.last().map_or(0, |pid| mount_namespace(*pid));
+        self.look_up(&resolv_conf::SERVERS, subject, pids.to_vec())?
     }
 
     fn has_unit(&mut self, unit: &Text) -> bool {

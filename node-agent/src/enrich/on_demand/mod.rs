@@ -1,6 +1,8 @@
-//! Host state that rules read during evaluation: processes in `/proc`, and host names of addresses.
+//! Host state that rules read during evaluation: processes in `/proc`, the hashes of their files,
+//! lists of indicators, and the addresses of the host names in rules.
 
 mod descriptors;
+pub(super) mod hashes;
 mod names;
 mod resources;
 mod sockets;
@@ -10,14 +12,19 @@ use std::net::IpAddr;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, PoisonError};
 
+use arc_swap::ArcSwap;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tiercel_alert::Text;
-use tiercel_detection::event::{Event, FdKind, HostState, Resources};
+use tiercel_detection::event::{Event, FdKind, HashedFile, HostState, IndicatorMatch, Resources};
+use tiercel_detection::indicators::Indicators;
 
 use super::process::ticks_of;
 use crate::helper::Lookup;
+use hashes::Hashes;
 use names::HostNames;
+
+pub use hashes::Sha256;
 
 /// The ID of a process, and its start in nanoseconds since boot.
 type Instance = (u32, u64);
@@ -56,6 +63,8 @@ thread_local! {
 /// event, because rules and outputs often read several of them.
 #[derive(Debug, Default)]
 pub struct OnDemandState {
+    pub hashes: Hashes,
+    indicators: ArcSwap<Indicators>,
     host_names: HostNames,
     /// The number of the latest event whose resources were read, and those resources.
     latest: Mutex<Option<(u64, Option<Resources>)>>,
@@ -65,6 +74,14 @@ impl OnDemandState {
     /// Sets the host names in the rules; only their addresses are resolved.
     pub fn set_host_names(&self, names: impl IntoIterator<Item = Text>) {
         self.host_names.set(names);
+    }
+
+    pub fn set_indicators(&self, indicators: Indicators) {
+        self.indicators.store(Arc::new(indicators));
+    }
+
+    pub fn indicators(&self) -> impl std::ops::Deref<Target = Arc<Indicators>> {
+        self.indicators.load()
     }
 }
 
@@ -92,6 +109,18 @@ impl HostState for OnDemandState {
 
     fn descriptor(&self, event: &Event, number: u32) -> Option<(FdKind, Text)> {
         look_up(&DESCRIPTOR, event, (instance(event), number))
+    }
+
+    fn sha256(&self, event: &Event, file: HashedFile) -> Option<Text> {
+        match self.hashes.get(&event.process, &event.lineage, file) {
+            Sha256::Known(digits) => Some(digits),
+            Sha256::Pending | Sha256::Missing => None,
+        }
+    }
+
+    fn indicator(&self, event: &Event) -> Option<IndicatorMatch> {
+        self.indicators()
+            .find(event, |file| self.sha256(event, file))
     }
 
     fn names_of(&self, address: IpAddr) -> Option<Arc<[Text]>> {

@@ -42,6 +42,7 @@ fn event(pid: u32) -> Event {
         parameters: Parameters::new(),
         fd: None,
         context: EventContext::default(),
+        dns: None,
         path_aliases: Vec::new(),
         details: None,
     }

@@ -140,7 +140,10 @@ fn resolve(whole: &str, context: &mut ParameterContext<'_>) -> Option<NamedFile>
 
 /// Returns the IDs of a process and of its ancestors in the same mount namespace, oldest first. A
 /// short command has exited before a lookup, but these ancestors see the same files.
-pub(super) fn with_same_mounts(process: &Arc<Process>, lineage: &[Arc<Process>]) -> Vec<u32> {
+pub(in crate::enrich) fn with_same_mounts(
+    process: &Arc<Process>,
+    lineage: &[Arc<Process>],
+) -> Vec<u32> {
     let family = lineage.iter().rev().chain([process]);
     family
         .filter(|other| other.mount_namespace == process.mount_namespace)

@@ -1,6 +1,7 @@
 //! Builds the parameters and the file descriptor of events, with one file for each variant of
 //! `KernelEventData`.
 
+mod dns;
 mod dup;
 mod exec;
 mod exit;
@@ -21,12 +22,13 @@ use tiercel_detection::event::{
     Parameters, Process, Trust,
 };
 
+pub(super) use dns::dns;
 pub(super) use dup::{descriptors, dup};
 pub(super) use exec::exec;
 pub(super) use exit::exit;
 pub(in crate::enrich) use files::anonymous_kind;
 pub(super) use fork::fork;
-pub(super) use links::{followed_script, path_aliases};
+pub(super) use links::{followed_script, path_aliases, with_same_mounts};
 pub(super) use network::network;
 pub(super) use open::open;
 pub(super) use path::path_call;

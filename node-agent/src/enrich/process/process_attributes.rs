@@ -11,7 +11,7 @@ use crate::capture::kernel_event::{Exec, KernelEvent, TaskIdentity};
 use crate::enrich::accounts::{AccountScope, Accounts};
 use crate::enrich::host::ScannedProcess;
 use crate::enrich::origin;
-use crate::host_files::{MOUNT_NAMESPACE, PID_NAMESPACE};
+use crate::host_files::{MOUNT_NAMESPACE, NET_NAMESPACE, PID_NAMESPACE};
 
 /// User, group and audit user of a process.
 #[derive(Debug, Clone)]
@@ -101,6 +101,7 @@ pub(crate) fn scanned(
         timestamp_or_zero(found.pid_namespace_started_boot_ns, boot_offset_ns);
     process.pid_namespace = found.namespaces[PID_NAMESPACE];
     process.mount_namespace = found.namespaces[MOUNT_NAMESPACE];
+    process.net_namespace = found.namespaces[NET_NAMESPACE];
     process.cgroup = found.cgroup.clone();
     process.container = container;
 
@@ -129,6 +130,7 @@ pub(crate) fn apply_task(process: &mut Process, task: &TaskIdentity, boot_offset
         timestamp_or_zero(task.pid_namespace_started_boot_ns, boot_offset_ns);
     process.pid_namespace = task.namespaces[PID_NAMESPACE];
     process.mount_namespace = task.namespaces[MOUNT_NAMESPACE];
+    process.net_namespace = task.namespaces[NET_NAMESPACE];
     process.cgroup = task.cgroup.clone();
 }
 

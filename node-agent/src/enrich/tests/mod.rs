@@ -1,5 +1,6 @@
 //! Tests through the public interface: kernel events in, events and state out.
 
+mod dns;
 mod events;
 mod origins;
 mod privileges;

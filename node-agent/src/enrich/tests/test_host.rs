@@ -37,6 +37,8 @@ pub(super) struct HostData {
     pub(super) updates: Vec<ContainerUpdate>,
     pub(super) ssh_clients: BTreeMap<u32, IpAddr>,
     pub(super) units: Vec<Text>,
+    /// The DNS servers that each process sees; those of the host have the ID 0.
+    pub(super) resolvers: BTreeMap<u32, Vec<IpAddr>>,
 }
 
 /// Host data shared between the enricher and the test.
@@ -103,6 +105,10 @@ impl Host for TestHost {
 
     fn ssh_client(&mut self, pid: u32) -> Option<IpAddr> {
         self.edit(|data| data.ssh_clients.get(&pid).copied())
+    }
+
+    fn resolvers(&mut self, pids: &[u32]) -> Option<Vec<IpAddr>> {
+        self.edit(|data| data.resolvers.get(pids.last().unwrap_or(&0)).cloned())
     }
 
     fn has_unit(&mut self, unit: &Text) -> bool {
@@ -270,6 +276,7 @@ pub(super) fn task_of(kernel_event: &mut KernelEvent) -> &mut TaskIdentity {
         | KernelEventData::Dup(_)
         | KernelEventData::Scalar(_)
         | KernelEventData::PathChange(_)
+        | KernelEventData::Dns(_)
         | KernelEventData::Cgroup(_) => {
             panic!("not an exec or fork event")
         }

@@ -115,7 +115,7 @@ impl Bundles {
         store(&config.directory.join(TRIAL_FILE), None);
     }
 
-    /// Returns the status for heartbeats.
+    /// Returns the status for heartbeats, without that of the exceptions.
     pub fn status(&self) -> BundleStatus {
         let active = self
             .trial
@@ -128,6 +128,7 @@ impl Bundles {
             received: self.received.clone(),
             on_trial: self.trial.is_some(),
             failure: self.failure.clone(),
+            exceptions: None,
         }
     }
 
@@ -312,7 +313,7 @@ impl Bundles {
 
 /// Replaces a file or, without `bytes`, removes it. A failure is only logged: bundles also work
 /// with a full disk, because the cluster sends them again after a restart.
-fn store(path: &Path, bytes: Option<&[u8]>) {
+pub(super) fn store(path: &Path, bytes: Option<&[u8]>) {
     let stored = match bytes {
         Some(bytes) => atomic_file::replace(path, bytes, Durability::Synced),
         None => fs::remove_file(path),
@@ -320,6 +321,6 @@ fn store(path: &Path, bytes: Option<&[u8]>) {
     if let Err(error) = stored
         && (bytes.is_some() || error.kind() != io::ErrorKind::NotFound)
     {
-        warn!(%error, path = %path.display(), "failed to save the state of rule bundles");
+        warn!(%error, path = %path.display(), "failed to save the state of rule bundles or exceptions");
     }
 }

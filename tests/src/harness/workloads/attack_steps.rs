@@ -12,7 +12,7 @@ use std::process::Output;
 use std::time::Duration;
 
 use anyhow::Context;
-use serde_json::Value;
+use serde_json::{Value, json};
 use tiercel_ports::free_address;
 
 use crate::harness::agent::{Agent, AgentSetup};
@@ -26,6 +26,9 @@ pub const STEPS_LIMIT: Duration = Duration::from_secs(120);
 
 /// Time limit for the alerts after the last step.
 const ALERTS_LIMIT: Duration = Duration::from_secs(20);
+
+/// An alert that waits for its hashes can follow the last marker, by half of this time at most.
+pub const HASHES_LIMIT: Duration = Duration::from_secs(1);
 
 /// Name of the marker directory.
 const MARKS_DIRECTORY: &str = "tiercel-marks";
@@ -124,8 +127,13 @@ impl AttackTest {
             scope: scope.section(),
             uplink: None,
         };
-        let set_matching = |config: &mut Value| config["rules"]["matching"] = matching.into();
-        let agent = Agent::start_with(&scratch.join("agent"), &setup, set_matching)?;
+        // A step can put a list into the directory `../indicators`.
+        let indicators = scratch.join("indicators");
+        std::fs::create_dir(&indicators)?;
+        let agent = Agent::start_with(&scratch.join("agent"), &setup, |config| {
+            config["rules"]["matching"] = matching.into();
+            config["indicators"]["files"] = json!([indicators]);
+        })?;
         Ok(Self {
             agent,
             scope,
@@ -177,10 +185,12 @@ impl AttackTest {
 
     fn wait_for_alerts(&self) -> anyhow::Result<Vec<Value>> {
         let complete = wait_for("the last marker", ALERTS_LIMIT, || {
-            let alerts = self.agent.alerts();
-            is_complete(&alerts).then_some(alerts)
+            is_complete(&self.agent.alerts()).then_some(())
         });
-        complete.with_context(|| self.agent.daemon().log_tail())
+        complete.with_context(|| self.agent.daemon().log_tail())?;
+
+        std::thread::sleep(HASHES_LIMIT);
+        Ok(self.agent.alerts())
     }
 }
 
@@ -280,8 +290,6 @@ fn mark(alert: &Value) -> Option<&str> {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
-
     use super::*;
 
     #[test]

@@ -1,4 +1,6 @@
-//! Host names of addresses. A worker thread resolves the host names in the rules periodically.
+//! Resolves the host names in the rules periodically, as Falco does. This happens only with the
+//! setting `dns.resolve_names_in_rules`, because a query tells the owner of a domain that it is in a
+//! rule. Otherwise the names of addresses come from the answers that processes receive.
 //!
 //! There are no reverse lookups, because the owner of an address controls their result.
 

@@ -1,0 +1,313 @@
+//! DNS messages (RFC 1035): the `dns.*` fields.
+//!
+//! An intruder controls both ends of a DNS tunnel, and could hide it from a strict parser by any
+//! oddity. So a message is first reduced to the parts that rules read, and only then parsed.
+
+use std::fmt::Write as _;
+use std::net::IpAddr;
+
+use simple_dns::{Name, Packet, TYPE};
+use tiercel_alert::Text;
+
+const HEADER_BYTES: usize = 12;
+
+/// Over TCP, each message begins with its length.
+const TCP_PREFIX_BYTES: usize = 2;
+
+/// Further records of an answer are ignored.
+const RECORDS_MAX: u16 = 64;
+
+/// The names of the response codes, by their numbers (IANA, "DNS RCODEs").
+#[rustfmt::skip]
+const RCODES: [&str; 16] = [
+    "NOERROR", "FORMERR", "SERVFAIL", "NXDOMAIN", "NOTIMP", "REFUSED", "YXDOMAIN", "YXRRSET",
+    "NXRRSET", "NOTAUTH", "NOTZONE", "DSOTYPENI", "RCODE12", "RCODE13", "RCODE14", "RCODE15",
+];
+
+/// Labels below which many countries register domains, as in `example.co.uk`.
+const SECOND_LEVELS: [&str; 8] = ["ac", "co", "com", "edu", "gov", "ne", "net", "org"];
+
+/// The data of a packet between a process and port 53.
+#[derive(Debug, Clone, Copy)]
+pub struct DnsPacket<'a> {
+    pub data: &'a [u8],
+    pub server: IpAddr,
+    /// Whether the process has received the packet. Otherwise it has sent it.
+    pub is_answer: bool,
+    pub is_over_tcp: bool,
+}
+
+/// A query that a process has sent, or an answer that it has received.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct DnsMessage {
+    /// The name in the question, in lower case and without the final dot. A dot within a label, a
+    /// backslash, and each byte that is not printable is written as `\` and three decimal digits.
+    pub name: Text,
+    /// The type in the question, such as `AAAA`.
+    pub record_type: Text,
+    /// The response code, such as `NXDOMAIN`; `None` for a query.
+    pub rcode: Option<&'static str>,
+    /// The addresses in the answer.
+    pub addresses: Vec<IpAddr>,
+    pub server: IpAddr,
+    /// Whether the server is one of the configured resolvers. Parsing leaves it false.
+    pub is_server_configured: bool,
+    /// Whether another process has just asked for the same name. Parsing leaves it false.
+    pub is_repeated: bool,
+}
+
+impl DnsPacket<'_> {
+    /// Returns the message; `None` unless it is a standard query with one question, or the answer to
+    /// such a query. An answer that is cut has the addresses of its complete records.
+    pub fn parse(&self) -> Option<DnsMessage> {
+        if self.is_over_tcp
+            && let Some(message) = self.parse_message(self.data.get(TCP_PREFIX_BYTES..)?)
+        {
+            return Some(message);
+        }
+        // Some programs send the length of a message in a TCP segment of its own.
+        self.parse_message(self.data)
+    }
+
+    fn parse_message(&self, message: &[u8]) -> Option<DnsMessage> {
+        let header: &[u8; HEADER_BYTES] = message.first_chunk()?;
+        let is_answer = header[2] & 0x80 != 0;
+        let opcode = header[2] >> 3 & 0xf;
+        let question_count = u16::from_be_bytes([header[4], header[5]]);
+        if is_answer != self.is_answer || opcode != 0 || question_count != 1 {
+            return None;
+        }
+
+        let type_offset = end_of_name(message, HEADER_BYTES)?;
+        let record_type = number_at(message, type_offset)?;
+        let question_end = type_offset + 4;
+
+        // The library rejects reserved flags, and questions with an unknown type or class. So the
+        // copy has no flags and no records, and asks for an IPv4 address.
+        let mut reduced = message.get(..question_end)?.to_vec();
+        reduced[2..4].fill(0);
+        reduced[6..HEADER_BYTES].fill(0);
+        reduced[type_offset..].copy_from_slice(&[0, 1, 0, 1]);
+        let packet = Packet::parse(&reduced).ok()?;
+
+        let answer_count = if is_answer { number_at(header, 6)? } else { 0 };
+        Some(DnsMessage {
+            name: name_text(&packet.questions.first()?.qname).into(),
+            record_type: type_name(record_type).into(),
+            rcode: is_answer.then(|| RCODES[usize::from(header[3] & 0xf)]),
+            addresses: addresses(&message[question_end..], answer_count),
+            server: self.server,
+            is_server_configured: false,
+            is_repeated: false,
+        })
+    }
+}
+
+impl DnsMessage {
+    /// Returns the domain that somebody has registered for this name. This is an estimate, because
+    /// only the Public Suffix List knows all registries.
+    pub fn domain(&self) -> &str {
+        let mut labels = self.name.rsplit('.');
+        let is_country = labels.next().is_some_and(|top| top.len() == 2);
+        let is_registry = labels
+            .next()
+            .is_some_and(|second| is_country && SECOND_LEVELS.contains(&second));
+
+        let kept_dots = if is_registry { 2 } else { 1 };
+        match self.name.rmatch_indices('.').nth(kept_dots) {
+            Some((dot, _)) => &self.name[dot + 1..],
+            None => &self.name,
+        }
+    }
+}
+
+/// Returns the number in the two bytes at a position.
+fn number_at(data: &[u8], position: usize) -> Option<u16> {
+    Some(u16::from_be_bytes(*data.get(position..)?.first_chunk()?))
+}
+
+/// Returns the position after the name that begins at a position. A name is a series of labels with
+/// their lengths, which ends with an empty label or with a pointer of two bytes.
+fn end_of_name(message: &[u8], mut position: usize) -> Option<usize> {
+    loop {
+        match *message.get(position)? {
+            0 => return Some(position + 1),
+            0xc0.. => return Some(position + 2),
+            length => position += 1 + usize::from(length),
+        }
+    }
+}
+
+fn name_text(name: &Name<'_>) -> String {
+    let mut text = String::new();
+    for label in name.as_bytes() {
+        if !text.is_empty() {
+            text.push('.');
+        }
+        for byte in label {
+            if byte.is_ascii_graphic() && !matches!(byte, b'.' | b'\\') {
+                text.push(byte.to_ascii_lowercase().into());
+            } else {
+                write!(text, "\\{byte:03}").expect("writing to a string does not fail");
+            }
+        }
+    }
+    text
+}
+
+/// Returns the name of a type as `dig` prints it.
+fn type_name(number: u16) -> String {
+    match (number, TYPE::from(number)) {
+        (251, _) => "IXFR".to_owned(),
+        (252, _) => "AXFR".to_owned(),
+        (255, _) => "ANY".to_owned(),
+        (_, TYPE::Unknown(_)) => format!("TYPE{number}"),
+        (_, known) => format!("{known:?}"),
+    }
+}
+
+/// Returns the addresses in the first records, up to a record that is cut.
+///
+/// The library is not used for records, because it follows the pointers in their names. With a long
+/// chain of pointers, one answer would take a millisecond.
+fn addresses(mut records: &[u8], count: u16) -> Vec<IpAddr> {
+    let mut addresses = Vec::new();
+    for _ in 0..count.min(RECORDS_MAX) {
+        let Some((record_type, data, rest)) = split_record(records) else {
+            break;
+        };
+        records = rest;
+
+        if let (TYPE::A, Ok(ipv4)) = (record_type, <[u8; 4]>::try_from(data)) {
+            addresses.push(ipv4.into());
+        } else if let (TYPE::AAAA, Ok(ipv6)) = (record_type, <[u8; 16]>::try_from(data)) {
+            addresses.push(IpAddr::from(ipv6).to_canonical());
+        }
+    }
+    addresses
+}
+
+/// Returns the type and the data of the first record, and the records after it. After its name, a
+/// record has a type (2 bytes), a class (2), a TTL (4), and the length of its data (2).
+fn split_record(records: &[u8]) -> Option<(TYPE, &[u8], &[u8])> {
+    let fields = records.get(end_of_name(records, 0)?..)?;
+    let length = usize::from(number_at(fields, 8)?);
+    let (data, rest) = fields.get(10..)?.split_at_checked(length)?;
+    Some((TYPE::from(number_at(fields, 0)?), data, rest))
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    /// An answer for `WWW.Example.test`: a CNAME to `cdn.example.test`, which has 192.0.2.7 and
+    /// 192.0.2.8.
+    const ANSWER: &[u8] = b"\x12\x34\x81\x80\0\x01\0\x03\0\0\0\0\
+        \x03WWW\x07Example\x04test\0\0\x01\0\x01\
+        \xc0\x0c\0\x05\0\x01\0\0\0\x3c\0\x06\x03cdn\xc0\x10\
+        \xc0\x2e\0\x01\0\x01\0\0\0\x3c\0\x04\xc0\0\x02\x07\
+        \xc0\x2e\0\x01\0\x01\0\0\0\x3c\0\x04\xc0\0\x02\x08";
+
+    const QUERY_HEADER: &[u8] = b"\x12\x34\x01\0\0\x01\0\0\0\0\0\0";
+
+    fn parse(data: &[u8], is_answer: bool, is_over_tcp: bool) -> Option<DnsMessage> {
+        let packet = DnsPacket {
+            data,
+            server: [127, 0, 0, 53].into(),
+            is_answer,
+            is_over_tcp,
+        };
+        packet.parse()
+    }
+
+    fn query(question: &[u8]) -> DnsMessage {
+        parse(&[QUERY_HEADER, question].concat(), false, false).unwrap()
+    }
+
+    #[test]
+    fn answer_keeps_the_asked_name_through_a_cname() {
+        let answer = parse(ANSWER, true, false).unwrap();
+        assert_eq!(&*answer.name, "www.example.test");
+        assert_eq!(&*answer.record_type, "A");
+        assert_eq!(answer.rcode, Some("NOERROR"));
+        assert_eq!(
+            answer.addresses,
+            [IpAddr::from([192, 0, 2, 7]), IpAddr::from([192, 0, 2, 8])]
+        );
+    }
+
+    #[test]
+    fn message_over_tcp_is_read_with_and_without_its_length() {
+        let expected = parse(ANSWER, true, false);
+        assert_eq!(parse(&[b"\0\x54", ANSWER].concat(), true, true), expected);
+        assert_eq!(parse(ANSWER, true, true), expected);
+    }
+
+    #[test]
+    fn cut_answer_still_has_its_name() {
+        let answer = parse(&ANSWER[..40], true, false).unwrap();
+        assert_eq!(&*answer.name, "www.example.test");
+        assert!(answer.addresses.is_empty());
+
+        let without_last_byte = parse(&ANSWER[..ANSWER.len() - 1], true, false).unwrap();
+        assert_eq!(without_last_byte.addresses, [IpAddr::from([192, 0, 2, 7])]);
+    }
+
+    #[test]
+    fn answer_that_a_process_sends_is_no_message() {
+        assert_eq!(parse(ANSWER, false, false), None);
+    }
+
+    #[test]
+    fn oddities_do_not_hide_a_query() {
+        // This query has the reserved flag, an unknown type and class, and announces records that
+        // it does not have.
+        let odd = b"\x12\x34\x01\x40\0\x01\0\x09\0\x09\0\x09\x04evil\x04test\0\xfe\x01\x12\x34";
+        let query = parse(odd, false, false).unwrap();
+        assert_eq!(&*query.name, "evil.test");
+        assert_eq!(&*query.record_type, "TYPE65025");
+        assert_eq!(query.rcode, None);
+    }
+
+    #[test]
+    fn label_cannot_pass_for_another_domain_or_break_a_line() {
+        let query = query(b"\x0ba.good.test\x02\n\xff\0\0\x10\0\x01");
+        assert_eq!(&*query.name, r"a\046good\046test.\010\255");
+        assert_eq!(&*query.record_type, "TXT");
+    }
+
+    #[test]
+    fn domain_is_the_registered_part_of_a_name() {
+        for (name, domain) in [
+            ("a.b.example.org", "example.org"),
+            ("www.example.co.uk", "example.co.uk"),
+            ("www.co.test", "co.test"),
+            ("co.uk", "co.uk"),
+            ("localhost", "localhost"),
+            ("", ""),
+        ] {
+            let message = DnsMessage {
+                name: name.into(),
+                ..query(b"\0\0\x01\0\x01")
+            };
+            assert_eq!(message.domain(), domain);
+        }
+    }
+
+    proptest! {
+        #[test]
+        fn damaged_answer_has_a_printable_name(
+            changes in prop::collection::vec((0..ANSWER.len(), any::<u8>()), 1..6),
+        ) {
+            let mut damaged = ANSWER.to_vec();
+            for (position, byte) in changes {
+                damaged[position] = byte;
+            }
+            if let Some(answer) = parse(&damaged, true, false) {
+                prop_assert!(answer.name.bytes().all(|byte| byte.is_ascii_graphic()));
+            }
+        }
+    }
+}

@@ -1,0 +1,366 @@
+//! Lists of indicators of compromise: addresses, networks, domains and hashes.
+//!
+//! A feed can have a million entries, which is far too many for a list in a rule file. So a list
+//! keeps only a 64-bit key of each entry, in a sorted array. With a million entries, one in 10^13
+//! lookups finds an entry by mistake.
+
+use std::collections::BTreeSet;
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use ipnet::IpNet;
+use tiercel_alert::Text;
+use xxhash_rust::xxh3::xxh3_64_with_seed;
+
+use crate::event::{Event, HashedFile, IndicatorMatch, kinds};
+
+const SHA256_DIGITS: usize = 64;
+
+/// The longest name in DNS.
+const NAME_BYTES_MAX: usize = 253;
+
+/// A line that is no indicator.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+pub enum InvalidIndicator {
+    #[error("expected an address, a network, a domain or a SHA-256")]
+    Unknown,
+    #[error("expected a SHA-256, because the agent computes neither MD5 nor SHA-1")]
+    OtherHash,
+    #[error("expected a smaller network, because this one contains every address")]
+    Everything,
+}
+
+/// One list, ready for lookups.
+#[derive(Debug, Default)]
+pub struct IndicatorList {
+    name: Text,
+    /// The key of each entry, sorted.
+    keys: Vec<u64>,
+    /// The prefix lengths of the networks and addresses.
+    prefix_lengths: BTreeSet<u8>,
+    has_hashes: bool,
+}
+
+/// Collects the entries of a list.
+#[derive(Debug, Default)]
+pub struct IndicatorListBuilder(IndicatorList);
+
+#[derive(Clone, Copy)]
+enum Indicator<'a> {
+    /// A network without bits after its prefix. An address is a network with the longest prefix.
+    Network(IpNet),
+    /// A domain in lower case, which includes its subdomains.
+    Domain(&'a str),
+    /// A SHA-256 in lower case.
+    Hash(&'a str),
+}
+
+impl Indicator<'_> {
+    /// Returns the key. Each kind has its own seed, so that no domain passes for a hash.
+    fn key(self) -> u64 {
+        match self {
+            Self::Domain(domain) => xxh3_64_with_seed(domain.as_bytes(), 0),
+            Self::Hash(digits) => xxh3_64_with_seed(digits.as_bytes(), 1),
+            Self::Network(network) => {
+                let seed = 2 + u64::from(network.prefix_len());
+                match network.addr() {
+                    IpAddr::V4(address) => xxh3_64_with_seed(&address.octets(), seed),
+                    IpAddr::V6(address) => xxh3_64_with_seed(&address.octets(), seed),
+                }
+            }
+        }
+    }
+}
+
+impl IndicatorListBuilder {
+    /// Adds the indicator in a line of a file, unless the line is empty or a comment.
+    ///
+    /// The indicator is the first word, so the output of `sha256sum` is a list. In the format of
+    /// `/etc/hosts`, in which many feeds come, the indicators are the words after an address such as `0.0.0.0`.
+    ///
+    /// # Errors
+    /// If the line has something else.
+    pub fn add_line(&mut self, line: &str) -> Result<(), InvalidIndicator> {
+        let without_comment = line.split(['#', ';']).next().unwrap_or_default();
+        let mut words = without_comment
+            .trim_start_matches('\u{feff}')
+            .split_whitespace();
+        let Some(first) = words.next() else {
+            return Ok(());
+        };
+        let mut names = words.peekable();
+        let without_interface = first.split('%').next().unwrap_or(first);
+        if !without_interface.parse().is_ok_and(is_placeholder) || names.peek().is_none() {
+            return self.add(first);
+        }
+
+        // A file in the format of `/etc/hosts` begins with the names of the host itself.
+        let is_listed = |name: &&str| {
+            name.contains('.')
+                && *name != "localhost.localdomain"
+                && name.parse::<IpAddr>().is_err()
+        };
+        names.filter(is_listed).try_for_each(|name| self.add(name))
+    }
+
+    fn add(&mut self, word: &str) -> Result<(), InvalidIndicator> {
+        // Reports write `example[.]org`, so that nobody opens the address by accident.
+        let word = word.to_ascii_lowercase().replace("[.]", ".");
+        let indicator = parse(&word)?;
+
+        let list = &mut self.0;
+        match indicator {
+            Indicator::Network(network) => drop(list.prefix_lengths.insert(network.prefix_len())),
+            Indicator::Hash(_) => list.has_hashes = true,
+            Indicator::Domain(_) => {}
+        }
+        list.keys.push(indicator.key());
+        Ok(())
+    }
+
+    /// Returns the number of entries so far, including duplicates.
+    pub fn entry_count(&self) -> usize {
+        self.0.keys.len()
+    }
+
+    pub fn finish(self, name: Text) -> IndicatorList {
+        let mut list = IndicatorList { name, ..self.0 };
+        list.keys.sort_unstable();
+        list.keys.dedup();
+        list.keys.shrink_to_fit();
+        list
+    }
+}
+
+/// Returns whether a line of `/etc/hosts` with this address can only be about its names.
+fn is_placeholder(address: IpAddr) -> bool {
+    let is_special = match address {
+        IpAddr::V4(ipv4) => ipv4.is_broadcast(),
+        IpAddr::V6(ipv6) => ipv6.segments()[0] >= 0xfe00,
+    };
+    is_special || address.is_loopback() || address.is_unspecified()
+}
+
+/// Parses a word in lower case.
+fn parse(word: &str) -> Result<Indicator<'_>, InvalidIndicator> {
+    if let Ok(address) = word.parse::<IpAddr>() {
+        return Ok(Indicator::Network(address.to_canonical().into()));
+    }
+    if let Ok(network) = word.parse::<IpNet>() {
+        if network.prefix_len() == 0 {
+            return Err(InvalidIndicator::Everything);
+        }
+        return Ok(Indicator::Network(network.trunc()));
+    }
+
+    if word.bytes().all(|byte| byte.is_ascii_hexdigit()) {
+        match word.len() {
+            SHA256_DIGITS => return Ok(Indicator::Hash(word)),
+            32 | 40 => return Err(InvalidIndicator::OtherHash),
+            _ => {}
+        }
+    }
+
+    let domain = word.trim_start_matches("*.").trim_matches('.');
+    if is_domain(domain) {
+        Ok(Indicator::Domain(domain))
+    } else {
+        Err(InvalidIndicator::Unknown)
+    }
+}
+
+/// Returns whether a text has at least two labels. A single word is more often the heading of a
+/// column than a top-level domain, and a number at the end is a mistyped address.
+fn is_domain(text: &str) -> bool {
+    let is_label = |label: &str| {
+        let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_');
+        !label.is_empty() && label.bytes().all(is_allowed)
+    };
+    let has_named_top = text
+        .rsplit_once('.')
+        .is_some_and(|(_, top)| top.starts_with(|first: char| first.is_ascii_alphabetic()));
+
+    has_named_top && text.len() <= NAME_BYTES_MAX && text.split('.').all(is_label)
+}
+
+impl IndicatorList {
+    pub fn name(&self) -> &Text {
+        &self.name
+    }
+
+    /// Returns the number of different entries.
+    pub fn entry_count(&self) -> usize {
+        self.keys.len()
+    }
+
+    fn contains(&self, indicator: Indicator<'_>) -> bool {
+        self.keys.binary_search(&indicator.key()).is_ok()
+    }
+
+    /// Returns the entry that is this name or a domain above it.
+    fn find_name(&self, name: &str) -> Option<String> {
+        let mut domains = std::iter::successors(Some(name), |name| Some(name.split_once('.')?.1));
+        let found = domains.find(|domain| self.contains(Indicator::Domain(domain)))?;
+        Some(found.to_owned())
+    }
+
+    /// Returns the most specific entry that contains this address.
+    fn find_address(&self, address: IpAddr) -> Option<String> {
+        let lengths = self.prefix_lengths.iter().rev();
+        let found = lengths
+            .filter_map(|length| IpNet::new(address, *length).ok())
+            .map(|network| network.trunc())
+            .find(|network| self.contains(Indicator::Network(*network)))?;
+
+        if found.prefix_len() == found.max_prefix_len() {
+            Some(address.to_string())
+        } else {
+            Some(found.to_string())
+        }
+    }
+
+    fn find_hash(&self, digits: &str) -> Option<String> {
+        self.contains(Indicator::Hash(digits))
+            .then(|| digits.to_owned())
+    }
+}
+
+/// All lists of an agent, in the order in which they are searched.
+#[derive(Debug, Default)]
+pub struct Indicators(pub Vec<Arc<IndicatorList>>);
+
+impl Indicators {
+    /// Returns whether a list has hashes, so that programs must be hashed when they start.
+    pub fn has_hashes(&self) -> bool {
+        self.0.iter().any(|list| list.has_hashes)
+    }
+
+    /// Returns the first entry that matches what the event is about:
+    ///
+    /// - for DNS, the name and the addresses in the answer;
+    /// - for a call on a socket, the remote address and its name;
+    /// - for the start of a program, its executable and its script, whose hashes `sha256` returns.
+    pub fn find(
+        &self,
+        event: &Event,
+        sha256: impl Fn(HashedFile) -> Option<Text>,
+    ) -> Option<IndicatorMatch> {
+        if let Some(message) = &event.dns {
+            return self.search(|list| {
+                let mut addresses = message.addresses.iter();
+                list.find_name(&message.name)
+                    .or_else(|| addresses.find_map(|address| list.find_address(*address)))
+            });
+        }
+
+        if let Some(socket) = event.fd.as_ref().and_then(|fd| fd.socket.as_ref()) {
+            return self.search(|list| {
+                list.find_address(socket.remote?.address)
+                    .or_else(|| list.find_name(socket.remote_name.as_ref()?))
+            });
+        }
+
+        if event.kind == kinds::EXECVE && event.result == Some(0) && self.has_hashes() {
+            let mut hashes = HashedFile::ALL.into_iter().filter_map(sha256);
+            return hashes.find_map(|digits| self.search(|list| list.find_hash(&digits)));
+        }
+        None
+    }
+
+    fn search(&self, find: impl Fn(&IndicatorList) -> Option<String>) -> Option<IndicatorMatch> {
+        self.0.iter().find_map(|list| {
+            let value = find(list)?;
+            Some(IndicatorMatch {
+                list: list.name.clone(),
+                value,
+            })
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn list(lines: &str) -> IndicatorList {
+        let mut builder = IndicatorListBuilder::default();
+        for line in lines.lines() {
+            builder.add_line(line).unwrap();
+        }
+        builder.finish("feed".into())
+    }
+
+    #[test]
+    fn domain_includes_its_subdomains_and_nothing_else() {
+        let list = list("Evil.test.\n*.wild.test\nfanged[.]test");
+        for (name, entry) in [
+            ("evil.test", Some("evil.test")),
+            ("a.b.evil.test", Some("evil.test")),
+            ("www.wild.test", Some("wild.test")),
+            ("fanged.test", Some("fanged.test")),
+            ("notevil.test", None),
+            ("evil.test.example", None),
+            ("test", None),
+        ] {
+            assert_eq!(list.find_name(name).as_deref(), entry, "{name}");
+        }
+    }
+
+    #[test]
+    fn address_finds_its_most_specific_entry() {
+        let list = list("192.0.2.7\n192.0.2.99/24 ; SBL1\n2001:db8::/32\n::ffff:198.51.100.1");
+        for (address, entry) in [
+            ("192.0.2.7", Some("192.0.2.7")),
+            ("192.0.2.8", Some("192.0.2.0/24")),
+            ("2001:db8:1::1", Some("2001:db8::/32")),
+            ("198.51.100.1", Some("198.51.100.1")),
+            ("192.0.3.7", None),
+            ("2001:db9::1", None),
+        ] {
+            let found = list.find_address(address.parse().unwrap());
+            assert_eq!(found.as_deref(), entry, "{address}");
+        }
+    }
+
+    #[test]
+    fn hosts_file_lists_its_domains_but_not_the_host_itself() {
+        let list = list(
+            "# a feed
+            127.0.0.1 localhost localhost.localdomain
+            255.255.255.255 broadcasthost
+            ::1 ip6-localhost
+            fe80::1%lo0 localhost
+            ff02::1 ip6-allnodes
+            0.0.0.0 0.0.0.0
+
+            0.0.0.0\ta.test b.test # old
+            :: c.test",
+        );
+        assert_eq!(list.entry_count(), 3);
+        for name in ["a.test", "b.test", "c.test"] {
+            assert!(list.find_name(name).is_some(), "{name}");
+        }
+    }
+
+    #[test]
+    fn output_of_sha256sum_is_a_list() {
+        let digits = "ab".repeat(32);
+        let list = list(&format!("{}  /tmp/miner", digits.to_uppercase()));
+        assert_eq!(list.find_hash(&digits), Some(digits));
+    }
+
+    #[test]
+    fn other_lines_are_rejected() {
+        for (line, error) in [
+            ("domain", InvalidIndicator::Unknown),
+            ("192.0.2.300", InvalidIndicator::Unknown),
+            ("192.0.2.1:443", InvalidIndicator::Unknown),
+            ("https://evil.test/x", InvalidIndicator::Unknown),
+            ("0.0.0.0/0", InvalidIndicator::Everything),
+            (&"a".repeat(32), InvalidIndicator::OtherHash),
+        ] {
+            let result = IndicatorListBuilder::default().add_line(line);
+            assert_eq!(result, Err(error), "{line}");
+        }
+    }
+}

@@ -1,0 +1,354 @@
+//! The hashes of executables and scripts.
+//!
+//! Hashing a file can take a second, so callers only read a cache. A miss starts a request, which
+//! one of a few threads passes to a worker. Nothing is hashed until an alert or a rule needs it.
+//!
+//! Overflow policy: a file stays without a hash if the queue is full, if hashing has taken too much
+//! time recently, or if its file system hangs. Each such file is counted.
+
+pub(in crate::enrich) mod file;
+
+use std::io::ErrorKind;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+
+use crossbeam_channel::{Receiver, RecvTimeoutError, Sender, bounded};
+use tiercel_alert::{Text, Timestamp};
+use tiercel_detection::event::{HashedFile, Process, ProcessKey};
+
+use self::file::{Executable, FileHash, FileRequest, SHA256_OF, Unhashed};
+use crate::enrich::parameters::with_same_mounts;
+use crate::enrich::recent::RecentMap;
+use crate::health::components;
+use crate::helper::{self, Worker};
+use crate::metrics::counter_with;
+
+/// Larger files are not hashed. The largest usual programs, such as browsers, have about this size.
+const FILE_BYTES_MAX: u64 = 256 << 20;
+
+const REQUESTS_MAX: usize = 1_024;
+
+/// The entries that each of the two caches keeps at least.
+const HASHES_KEPT: usize = 2_048;
+
+/// With several threads, a large or hanging file does not delay the others.
+const THREADS_MAX: usize = 3;
+
+/// Time after which a worker counts as stuck in a file system.
+const TIMEOUT: Duration = Duration::from_secs(10);
+
+/// While this many workers are stuck, nothing is hashed.
+const STUCK_MAX: usize = 8;
+
+/// Time without a request after which a worker exits, so that an idle agent needs no memory for it.
+const IDLE: Duration = Duration::from_secs(60);
+
+/// Time after which a file without a hash is tried again for the same process.
+const RETRY: Duration = Duration::from_secs(10);
+
+/// How long a file that was not hashed stays in the agent's health report. A problem must last
+/// longer than this to raise an alert, so a single such file raises none.
+const LOSS_SHOWN: Duration = Duration::from_secs(10);
+
+/// The time budget is kept as a debt: each hash adds this multiple of its duration, and each passing
+/// second removes one second. So hashing takes at most a quarter of a core in the long run.
+const DEBT_FACTOR: u32 = 4;
+
+/// Above the first debt only small files are hashed, and above the second debt none.
+const DEBT_OF_LARGE_FILES_MAX: Duration = Duration::from_secs(20);
+const DEBT_MAX: Duration = Duration::from_secs(40);
+const SMALL_FILE_BYTES_MAX: u64 = 4 << 20;
+
+/// What is known about the SHA-256 of a file.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Sha256 {
+    /// Hexadecimal digits in lower case.
+    Known(Text),
+    Pending,
+    /// The process has no such file, or the file could not be hashed.
+    Missing,
+}
+
+/// A file of one process, until its next exec.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+struct Run {
+    process: ProcessKey,
+    exec_count: u32,
+    file: HashedFile,
+}
+
+/// One version of an executable, as the kernel has described it at an exec.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+struct Version {
+    device: u64,
+    inode: u64,
+    generation: u32,
+    changed_at: Timestamp,
+}
+
+#[derive(Debug)]
+struct Request {
+    run: Run,
+    /// `None` for a script, and for a process that started before the agent.
+    version: Option<Version>,
+    /// Whether the executable is a part of the image of a container, which nobody can change.
+    is_in_image: bool,
+    file: FileRequest,
+}
+
+/// The caches and the threads that fill them. The threads exit when this value is dropped.
+#[derive(Debug)]
+pub struct Hashes {
+    state: Arc<Mutex<State>>,
+    requests: Sender<Request>,
+    requested: Receiver<Request>,
+}
+
+#[derive(Debug, Default)]
+struct State {
+    /// Each hash with the time at which it was stored.
+    runs: RecentMap<Run, (Sha256, Instant), HASHES_KEPT>,
+    /// The hashes that hold for every process with the same executable.
+    versions: RecentMap<Version, Text, HASHES_KEPT>,
+    threads: usize,
+    /// Requests that are in the queue or in progress.
+    unanswered: usize,
+    /// The workers that did not answer in time, each with the place of its file.
+    stuck: Vec<(Worker, Place)>,
+    /// The time at which the debt will have decreased to zero.
+    paid_at: Option<Instant>,
+}
+
+/// The file system of a request, as far as it is known.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Place {
+    Device(u64),
+    MountNamespace(u32),
+}
+
+impl Default for Hashes {
+    fn default() -> Self {
+        let (requests, requested) = bounded(REQUESTS_MAX);
+        Self {
+            state: Arc::default(),
+            requests,
+            requested,
+        }
+    }
+}
+
+impl Hashes {
+    /// Returns the hash of a file of a process without blocking, and requests it if it is unknown.
+    /// `lineage` are the ancestors of the process.
+    pub fn get(
+        &self,
+        process: &Arc<Process>,
+        lineage: &[Arc<Process>],
+        file: HashedFile,
+    ) -> Sha256 {
+        let (path, version) = match (file, &process.script) {
+            (HashedFile::Executable, _) if process.exe_inode != 0 => {
+                (&process.exe_path, Version::of(process))
+            }
+            (HashedFile::Script, Some(script)) => (script, None),
+            (HashedFile::Executable | HashedFile::Script, _) => return Sha256::Missing,
+        };
+        let run = Run {
+            process: process.key,
+            exec_count: process.exec_count,
+            file,
+        };
+
+        let mut state = lock(&self.state);
+        if let Some(cached) = state.cached(run, version) {
+            return cached;
+        }
+
+        let executable = Executable {
+            inode: process.exe_inode,
+            changed_ns: process.exe_changed_at.0,
+        };
+        let request = Request {
+            run,
+            version,
+            is_in_image: process.exe_lower_layer,
+            file: FileRequest {
+                mount_namespace: process.mount_namespace,
+                process: (process.key.pid, process.key.started_boot_ns),
+                relatives: with_same_mounts(process, lineage),
+                path: path.to_string(),
+                executable: (file == HashedFile::Executable).then_some(executable),
+                bytes_max: FILE_BYTES_MAX,
+            },
+        };
+        let hash = self.enqueue(request, &mut state);
+        state.runs.insert(run, (hash.clone(), Instant::now()));
+        hash
+    }
+
+    /// Queues a request, and starts a further thread if all are busy.
+    fn enqueue(&self, request: Request, state: &mut State) -> Sha256 {
+        if state.unanswered >= state.threads && state.threads < THREADS_MAX {
+            let shared = Arc::clone(&self.state);
+            let requested = self.requested.clone();
+            let thread = std::thread::Builder::new().name("hashes".to_owned());
+            let started = thread.spawn(move || serve(&shared, &requested));
+            state.threads += usize::from(started.is_ok());
+        }
+
+        if state.threads == 0 || self.requests.try_send(request).is_err() {
+            return skipped("overloaded");
+        }
+        state.unanswered += 1;
+        Sha256::Pending
+    }
+}
+
+impl Version {
+    fn of(process: &Process) -> Option<Self> {
+        (process.exe_device != 0).then_some(Self {
+            device: process.exe_device,
+            inode: process.exe_inode,
+            generation: process.exe_generation,
+            changed_at: process.exe_changed_at,
+        })
+    }
+}
+
+impl Request {
+    fn place(&self) -> Place {
+        match self.version {
+            Some(version) => Place::Device(version.device),
+            None => Place::MountNamespace(self.file.mount_namespace),
+        }
+    }
+}
+
+impl State {
+    fn cached(&mut self, run: Run, version: Option<Version>) -> Option<Sha256> {
+        if let Some(digits) = version.and_then(|version| self.versions.get(&version)) {
+            return Some(Sha256::Known(digits.clone()));
+        }
+        let (hash, stored_at) = self.runs.get(&run)?;
+        let is_due_again = *hash == Sha256::Missing && stored_at.elapsed() > RETRY;
+        (!is_due_again).then(|| hash.clone())
+    }
+
+    /// Returns the size up to which a file in this place may be hashed now; `None` if none may.
+    fn bytes_max(&mut self, place: Place) -> Option<u64> {
+        self.stuck.retain(|(worker, _)| worker.is_stuck());
+        if self.stuck.len() >= STUCK_MAX || self.stuck.iter().any(|(_, stuck)| *stuck == place) {
+            return None;
+        }
+
+        let now = Instant::now();
+        let debt = self.paid_at.unwrap_or(now).saturating_duration_since(now);
+        if debt <= DEBT_OF_LARGE_FILES_MAX {
+            Some(FILE_BYTES_MAX)
+        } else {
+            (debt <= DEBT_MAX).then_some(SMALL_FILE_BYTES_MAX)
+        }
+    }
+
+    fn charge(&mut self, took: Duration) {
+        let now = Instant::now();
+        self.paid_at =
+            Some(self.paid_at.map_or(now, |paid_at| paid_at.max(now)) + took * DEBT_FACTOR);
+    }
+}
+
+fn lock(state: &Mutex<State>) -> MutexGuard<'_, State> {
+    state.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// Answers one request after the other. This is the main function of each thread.
+fn serve(state: &Mutex<State>, requested: &Receiver<Request>) {
+    let mut worker = None;
+    loop {
+        match requested.recv_timeout(IDLE) {
+            Ok(request) => {
+                let run = request.run;
+                let hash = answer(request, state, &mut worker);
+
+                let mut state = lock(state);
+                state.unanswered -= 1;
+                state.runs.insert(run, (hash, Instant::now()));
+            }
+            Err(RecvTimeoutError::Timeout) => worker = None,
+            Err(RecvTimeoutError::Disconnected) => return,
+        }
+    }
+}
+
+/// Hashes the file of a request. `idle_worker` keeps the worker of this thread between requests.
+fn answer(mut request: Request, state: &Mutex<State>, idle_worker: &mut Option<Worker>) -> Sha256 {
+    {
+        // Another process may have asked for the same executable while this request was waiting.
+        let mut state = lock(state);
+        if let Some(known @ Sha256::Known(_)) = state.cached(request.run, request.version) {
+            return known;
+        }
+        match state.bytes_max(request.place()) {
+            Some(bytes_max) => request.file.bytes_max = bytes_max,
+            None => return skipped("overloaded"),
+        }
+    }
+
+    let Some(worker) = idle_worker.take().or_else(helper::new_worker) else {
+        return skipped("failed");
+    };
+    let (result, took) = match worker.call(&SHA256_OF, &request.file, TIMEOUT) {
+        Ok(answered) => answered,
+        Err(error) if error.kind() == ErrorKind::WouldBlock => {
+            lock(state).stuck.push((worker, request.place()));
+            return skipped("timed_out");
+        }
+        Err(_) => return skipped("failed"),
+    };
+    *idle_worker = Some(worker);
+
+    let mut state = lock(state);
+    state.charge(took);
+    match result {
+        Ok(FileHash {
+            digits,
+            keeps_change_time,
+        }) => {
+            count("hashed");
+            let digits = Text::from(digits);
+            if let Some(version) = request.version
+                && (keeps_change_time || request.is_in_image)
+            {
+                state.versions.insert(version, digits.clone());
+            }
+            Sha256::Known(digits)
+        }
+        Err(Unhashed::TooLarge) if request.file.bytes_max < FILE_BYTES_MAX => skipped("overloaded"),
+        Err(Unhashed::TooLarge) => unavailable("too_large"),
+        Err(Unhashed::Gone) => unavailable("gone"),
+    }
+}
+
+/// Counts a file that cannot be hashed, which is normal.
+fn unavailable(result: &'static str) -> Sha256 {
+    count(result);
+    Sha256::Missing
+}
+
+/// Counts a file that the agent has failed to hash, which shows in its health.
+fn skipped(result: &'static str) -> Sha256 {
+    let reason = "files were not hashed, because there were too many or a file system hangs; alerts can \
+        lack hashes, and rules about hashes can miss programs";
+    components().warn("hashes", reason, LOSS_SHOWN);
+    unavailable(result)
+}
+
+fn count(result: &'static str) {
+    let description = "Executables and scripts that were to be hashed, by result.";
+    counter_with(
+        "tiercel_agent_hashes_total",
+        description,
+        &[("result", result)],
+    )
+    .increment(1);
+}
