@@ -15,22 +15,22 @@ const INTRODUCTION: &str = "# What the default rules detect
 test counts as detected only if an alert is about its point, and not about a side effect. These results are from 30 December 2026, with
 all three sets of rules on our agent:
 
-| rules | detected, of 74 tests that deserve an alert | reported, of 18 tests that look like ordinary work |
+| rules | detected, of 84 tests that deserve an alert | reported, of 18 tests that look like ordinary work |
 |---|---|---|
-| the default rules | 67 (91 %) | 0 |
-| Falco's stable rules | 5 (7 %) | 0 |
-| Falco's stable, incubating and sandbox rules | 27 (36 %) | 2 |
+| the default rules | 74 (88 %) | 0 |
+| Falco's stable rules | 7 (8 %) | 0 |
+| Falco's stable, incubating and sandbox rules | 31 (37 %) | 2 |
 
 **The default rules were developed with these tests, and Falco's were not.** So expect a lower rate for other attacks. Some detections are
 notices, which the queue of incidents does not show by themselves. The tests run on a host, while many of Falco's rules are for containers.
+Six tests are variants of others for FreeBSD or Red Hat, and five of these are detected.
 
 The default rules miss these tests:
 
 | test | what it does | why it is missed |
 |---|---|---|
-| T1048#4 | sends data in DNS queries | The agent does not see the names in queries. |
-| T1056.001#5, T1546.005#5 | records typed commands with a trap of the shell | The shell starts no program and writes no known file. |
-| T1690#6, T1690#7 | sets the size of the history to zero | A variable of the shell changes without a system call. |
+| T1056.001#5, T1546.005#4, T1546.005#5 | records typed commands, or runs a script, with a trap of the shell | Setting a trap needs no program and no file. |
+| T1685#43, T1690#1, T1690#6, T1690#7, T1690#10 | stops the history of the shell | An option or a variable of the shell changes without a system call. |
 | T1059.004#15 | starts a shell from `cpan` | It looks like any Perl script that runs a command. |
 | T1105#14 | downloads a file with `whois` | The rules know only the usual transfer tools. |
 
@@ -43,9 +43,9 @@ The table lists the techniques of [MITRE ATT&CK](https://attack.mitre.org) that 
 tag means that one way to use the technique is detected, not all of them. The table is generated from the rules.
 
 Of the techniques that two of SigmaHQ, Elastic and Falco cover for Linux, these have no default rule. System calls do not show the
-clipboard (T1115), names in DNS answers (T1568), or whether a login from outside is legitimate (T1133). They show what follows an exploit,
+clipboard (T1115), or whether a login from outside is legitimate (T1133). They show what follows an exploit,
 but not the exploit (T1203, T1212). Nothing in them separates the use of a system's API (T1106) or a tool for remote support (T1219) from
-ordinary work.
+ordinary work. Generated or quickly changing names in DNS (T1568) have no rule either.
 
 | technique | rules |
 |---|---|
