@@ -344,7 +344,10 @@ fn check_json_line(alerts: &[Value]) {
     let fields = "container.id container.image.repository container.image.tag container.name evt.time evt.type fd.name \
                   k8s.ns.name k8s.pod.name proc.aname[2] proc.aname[3] proc.aname[4] proc.cmdline proc.exepath proc.name \
                   proc.pname proc.tty user.loginuid user.name user.uid";
-    assert_eq!(keys(&alert["output_fields"]).as_deref(), Some(fields));
+
+    // The hash is our only addition, and is missing if it was not ready in time.
+    let actual = keys(&alert["output_fields"]).unwrap();
+    assert_eq!(actual.replace(" proc.exe.sha256", ""), fields);
     assert_eq!(alert["priority"], "Warning");
     assert_eq!(alert["output_fields"]["container.image.tag"], "");
     assert!(alert["output_fields"]["k8s.pod.name"].is_null());

@@ -10,10 +10,11 @@
     reason = "the memory after each attack is a result"
 )]
 
+use std::error::Error as _;
 use std::io::Write as _;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use flate2::Compression;
@@ -27,7 +28,7 @@ use tiercel_tests::harness::{
     free_address, get, metric_sum, missing_kernel_support, peak_resident_mib, resident_mib, skip,
     wait_for,
 };
-use tiercel_tls::{ClientTls, Credentials, Role, TlsFiles};
+use tiercel_tls::{ClientTls, ConnectError, Credentials, Role, TlsFiles};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio::net::TcpSocket;
 use tokio::runtime::Runtime;
@@ -391,6 +392,22 @@ impl<'a> Victim<'a> {
     }
 }
 
+/// Checks that an honest client of gRPC is served within [`SERVICE_LIMIT`]. One attempt gives up
+/// earlier, and must wait behind all connections that the listener has not accepted yet.
+async fn check_grpc_connection(client: &ClientTls, address: &str) {
+    let began = Instant::now();
+    while let Err(error) = client.connect(address, Some("localhost")).await {
+        let mut causes = std::iter::successors(error.source(), |cause| (*cause).source());
+        let has_timed_out =
+            causes.any(|cause| matches!(cause.downcast_ref(), Some(ConnectError::Timeout { .. })));
+        assert!(
+            has_timed_out && began.elapsed() < SERVICE_LIMIT,
+            "{error:?}"
+        );
+    }
+    println!("a client of gRPC was served after {:.1?}", began.elapsed());
+}
+
 /// One aggregator with all its listeners.
 struct Aggregator {
     cluster: Cluster,
@@ -689,9 +706,7 @@ fn agent_withstands_hostile_clients() {
         runtime.block_on(Target::plain(webhook).check_post("/audit", &batch));
 
         let address = grpc.to_string();
-        runtime
-            .block_on(exporter.connect(&address, Some("localhost")))
-            .unwrap();
+        runtime.block_on(check_grpc_connection(&exporter, &address));
     };
     let victim = Victim::new(agent.daemon().pid(), &runtime, &check_service);
 

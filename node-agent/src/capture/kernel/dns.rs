@@ -5,12 +5,14 @@
 
 use std::collections::BTreeSet;
 use std::fs::{self, File};
+use std::io;
+use std::os::fd::{AsFd as _, AsRawFd as _, FromRawFd as _, OwnedFd, RawFd};
 use std::path::{Path, PathBuf};
 
 use aya::Ebpf;
-use aya::programs::{
-    CgroupAttachMode, CgroupSkb, CgroupSkbAttachType, CgroupSockAddr, ProgramError,
-};
+use aya::programs::{CgroupSkb, CgroupSockAddr, ProgramError, ProgramFd};
+use aya_obj::generated::{bpf_attach_type, bpf_cmd};
+use nix::errno::Errno;
 use rustix::thread::{CapabilitySet, capabilities};
 use tiercel_detection::event::kinds;
 
@@ -20,25 +22,22 @@ use crate::capture::{BackEnd, Hook, HookState, RequiredSyscalls};
 use crate::host_files::{host_proc, nested_pid_namespace};
 
 /// The programs that note which process directs a socket to port 53.
-const ON_DESTINATIONS: [&str; 4] = [
-    "dns_connect4",
-    "dns_connect6",
-    "dns_sendmsg4",
-    "dns_sendmsg6",
+const ON_DESTINATIONS: [(&str, bpf_attach_type); 4] = [
+    ("dns_connect4", bpf_attach_type::BPF_CGROUP_INET4_CONNECT),
+    ("dns_connect6", bpf_attach_type::BPF_CGROUP_INET6_CONNECT),
+    ("dns_sendmsg4", bpf_attach_type::BPF_CGROUP_UDP4_SENDMSG),
+    ("dns_sendmsg6", bpf_attach_type::BPF_CGROUP_UDP6_SENDMSG),
 ];
 
 /// The programs that copy the packets of these sockets.
-const ON_PACKETS: [(&str, CgroupSkbAttachType); 2] = [
-    ("dns_egress", CgroupSkbAttachType::Egress),
-    ("dns_ingress", CgroupSkbAttachType::Ingress),
+const ON_PACKETS: [(&str, bpf_attach_type); 2] = [
+    ("dns_egress", bpf_attach_type::BPF_CGROUP_INET_EGRESS),
+    ("dns_ingress", bpf_attach_type::BPF_CGROUP_INET_INGRESS),
 ];
 
-/// The kernel accepts no flags for a link, and always runs it beside other programs. aya's name for
-/// "no flags" is `Single`.
-const AS_LINK: CgroupAttachMode = CgroupAttachMode::Single;
-
-/// Attaches the programs, and returns the state of the hook.
-pub(super) fn attach(object: &mut Ebpf) -> HookState {
+/// Attaches the programs, and returns the state of the hook. The programs stay attached for as long
+/// as the descriptors in `links` are open.
+pub(super) fn attach(object: &mut Ebpf, links: &mut Vec<OwnedFd>) -> HookState {
     let held = capabilities(None).map(|sets| sets.effective);
     if !held.is_ok_and(|held| held.contains(CapabilitySet::NET_ADMIN)) {
         return HookState::Unsupported(
@@ -53,7 +52,10 @@ pub(super) fn attach(object: &mut Ebpf) -> HookState {
     };
 
     match attach_to(&root, object) {
-        Ok(()) => HookState::Attached(BackEnd::Cgroup),
+        Ok(created) => {
+            *links = created;
+            HookState::Attached(BackEnd::Cgroup)
+        }
         Err(error) => HookState::Failed(format!(
             "DNS is not captured: {}",
             kernel_support::reason(&error)
@@ -61,26 +63,55 @@ pub(super) fn attach(object: &mut Ebpf) -> HookState {
     }
 }
 
-fn attach_to(cgroup: &File, object: &mut Ebpf) -> Result<(), ProgramError> {
-    for (name, direction) in ON_PACKETS {
+fn attach_to(cgroup: &File, object: &mut Ebpf) -> Result<Vec<OwnedFd>, ProgramError> {
+    let mut links = Vec::new();
+    for (name, attach_type) in ON_PACKETS {
         let program = find::<CgroupSkb>(object, name)?;
         program.load()?;
-        program.attach(cgroup, direction, AS_LINK)?;
+        links.push(create_link(program.fd()?, cgroup, attach_type)?);
     }
-    for name in ON_DESTINATIONS {
+    for (name, attach_type) in ON_DESTINATIONS {
         let program = find::<CgroupSockAddr>(object, name)?;
         program.load()?;
-        program.attach(cgroup, AS_LINK)?;
+        links.push(create_link(program.fd()?, cgroup, attach_type)?);
     }
-    Ok(())
+    Ok(links)
+}
+
+/// Attaches a program beside those that the cgroup has.
+///
+/// aya decides by the version of the kernel whether it creates a link. On a kernel with backports,
+/// such as that of RHEL 8, it would replace the programs of others, and ours would outlive the agent.
+fn create_link(
+    program: &ProgramFd,
+    cgroup: &File,
+    attach_type: bpf_attach_type,
+) -> io::Result<OwnedFd> {
+    // These are the first members of `link_create` in `union bpf_attr`.
+    let attributes: [i32; 3] = [
+        program.as_fd().as_raw_fd(),
+        cgroup.as_raw_fd(),
+        attach_type as i32,
+    ];
+
+    // SAFETY: the kernel reads the given number of bytes, which is the size of `attributes`.
+    let result = unsafe {
+        libc::syscall(
+            libc::SYS_bpf,
+            bpf_cmd::BPF_LINK_CREATE as libc::c_int,
+            &raw const attributes,
+            size_of_val(&attributes),
+        )
+    };
+    let link = RawFd::try_from(Errno::result(result)?).map_err(io::Error::other)?;
+    // SAFETY: the call has returned a new descriptor, which nothing else owns.
+    Ok(unsafe { OwnedFd::from_raw_fd(link) })
 }
 
 /// Returns whether all programs are among the `attached` ones, which are IDs of programs.
 pub(super) fn is_attached(object: &Ebpf, attached: &BTreeSet<u32>) -> bool {
-    let mut names = ON_DESTINATIONS
-        .into_iter()
-        .chain(ON_PACKETS.map(|(name, _)| name));
-    names.all(|name| standby::is_among(object, name, attached))
+    let mut programs = ON_DESTINATIONS.iter().chain(&ON_PACKETS);
+    programs.all(|(name, _)| standby::is_among(object, name, attached))
 }
 
 /// Describes all programs together as one hook.

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::io;
 use std::os::fd::AsFd as _;
+use std::os::fd::OwnedFd;
 
 use aya::maps::Map;
 use aya::programs::raw_trace_point::RawTracePointLinkId;
@@ -431,6 +432,7 @@ pub(super) struct Hooks {
     slots: Vec<Slot>,
     /// The state of the programs for DNS; `None` unless they were requested.
     dns: Option<HookState>,
+    dns_links: Vec<OwnedFd>,
 }
 
 impl Hooks {
@@ -453,6 +455,7 @@ impl Hooks {
             preemptible,
             slots: slots.collect(),
             dns: None,
+            dns_links: Vec::new(),
         }
     }
 
@@ -498,7 +501,7 @@ impl Hooks {
 
     /// Attaches the programs for DNS.
     pub(super) fn attach_dns(&mut self) {
-        self.dns = Some(dns::attach(&mut self.object));
+        self.dns = Some(dns::attach(&mut self.object, &mut self.dns_links));
     }
 
     /// Loads the needed programs in parallel, because the kernel's verification takes time.
