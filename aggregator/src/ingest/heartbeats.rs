@@ -28,10 +28,10 @@ const MISSING_MAX: usize = 32;
 
 /// Limits for the components of an agent that are not ok.
 const COMPONENTS_MAX: usize = 12;
+const REASON_BYTES_MAX: usize = 640;
 
 /// Limit for the exceptions that an agent names as rejected.
 const REJECTED_EXCEPTIONS_MAX: usize = 32;
-const REASON_BYTES_MAX: usize = 640;
 
 /// Limit for classes of dropped events. Agents have five.
 const CLASSES_MAX: usize = 8;
