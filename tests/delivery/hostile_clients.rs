@@ -395,16 +395,18 @@ impl<'a> Victim<'a> {
 /// Checks that an honest client of gRPC is served within [`SERVICE_LIMIT`]. One attempt gives up
 /// earlier, and must wait behind all connections that the listener has not accepted yet.
 async fn check_grpc_connection(client: &ClientTls, address: &str) {
+    let connecting = async {
+        while let Err(error) = client.connect(address, Some("localhost")).await {
+            let mut causes = std::iter::successors(error.source(), |cause| (*cause).source());
+            let has_timed_out = causes
+                .any(|cause| matches!(cause.downcast_ref(), Some(ConnectError::Timeout { .. })));
+            assert!(has_timed_out, "{error:?}");
+        }
+    };
+
     let began = Instant::now();
-    while let Err(error) = client.connect(address, Some("localhost")).await {
-        let mut causes = std::iter::successors(error.source(), |cause| (*cause).source());
-        let has_timed_out =
-            causes.any(|cause| matches!(cause.downcast_ref(), Some(ConnectError::Timeout { .. })));
-        assert!(
-            has_timed_out && began.elapsed() < SERVICE_LIMIT,
-            "{error:?}"
-        );
-    }
+    let served = timeout(SERVICE_LIMIT, connecting).await;
+    served.expect("the client was not served in time");
     println!("a client of gRPC was served after {:.1?}", began.elapsed());
 }
 
