@@ -39,7 +39,7 @@ pub struct ActiveExceptions {
 
 #[derive(Debug)]
 struct ActiveException {
-    /// The rule and the condition, for people.
+    /// The rule, the condition and the expiry, for people. A change of this text raises an alert.
     description: String,
     condition: SearchCondition,
     expires_at: Option<Timestamp>,
@@ -194,8 +194,14 @@ impl Exceptions {
         );
 
         let expires_at = exception.expires_unix_millis;
+        let mut description = format!("{}: {}", exception.rule, exception.condition);
+        if let Some(millis) = expires_at {
+            let end = jiff::Timestamp::from_millisecond(millis.try_into()?)?;
+            description.push_str(&format!(" (until {end})"));
+        }
+
         let active = ActiveException {
-            description: format!("{}: {}", exception.rule, exception.condition),
+            description,
             condition: SearchCondition::parse(&exception.condition)?,
             expires_at: expires_at.map(|millis| Timestamp(millis.saturating_mul(1_000_000))),
             excluded: counter_with(
@@ -354,6 +360,25 @@ mod tests {
             let exceptions = node.receive(expiring, &node.key);
             assert_eq!(is_excluded(&exceptions, "Read", "tar"), is_in_force);
         }
+    }
+
+    #[test]
+    fn loss_of_the_expiry_is_a_change() {
+        let node = Node::new();
+        let expiring = Exception {
+            expires_unix_millis: Some(10_000),
+            ..for_tar()
+        };
+        let mut exceptions = node.receive(expiring, &node.key);
+
+        let changes = exceptions.replace(&UseExceptions {
+            exceptions: vec![SignedException::new("2".to_owned(), for_tar(), &node.key)],
+        });
+        assert_eq!(changes.added, ["Read: proc.name = tar"]);
+        assert_eq!(
+            changes.removed,
+            ["Read: proc.name = tar (until 1970-01-01T00:00:10Z)"]
+        );
     }
 
     #[test]
