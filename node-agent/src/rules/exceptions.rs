@@ -5,7 +5,6 @@
 
 use std::collections::BTreeSet;
 use std::fs;
-use std::path::PathBuf;
 use std::sync::{Arc, OnceLock};
 
 use anyhow::{Context as _, ensure};
@@ -22,7 +21,7 @@ use tiercel_proto::v1::{ExceptionsStatus, SignedException, UseExceptions};
 use tiercel_tls::Credentials;
 use tracing::{info, warn};
 
-use super::bundles::store;
+use super::saved_file::SavedFile;
 use crate::config::BundlesConfig;
 use crate::health::report_problem;
 use crate::metrics::counter_with;
@@ -97,7 +96,7 @@ impl AlertFilter for ActiveExceptions {
 #[derive(Debug)]
 pub struct Exceptions {
     public_keys: Vec<PublicKey>,
-    saved_file: PathBuf,
+    saved_file: SavedFile,
     /// The certificate has the name by which the cluster knows this agent.
     credentials: Arc<OnceLock<Credentials>>,
     active: ActiveExceptions,
@@ -113,14 +112,14 @@ impl Exceptions {
     ) -> Self {
         let mut exceptions = Self {
             public_keys: config.public_keys.clone(),
-            saved_file: config.directory.join(SAVED_FILE),
+            saved_file: SavedFile::new(&config.directory, SAVED_FILE),
             credentials,
             active,
             status: ExceptionsStatus::default(),
         };
 
         // Without a certificate, the hosts cannot be checked. The cluster sends the exceptions again.
-        let saved = fs::read(&exceptions.saved_file).unwrap_or_default();
+        let saved = fs::read(exceptions.saved_file.path()).unwrap_or_default();
         if exceptions.credentials.get().is_some()
             && let Ok(saved) = UseExceptions::decode(&*saved)
         {
@@ -138,7 +137,10 @@ impl Exceptions {
     pub(super) fn replace(&mut self, wanted: &UseExceptions) -> ExceptionChanges {
         let before = self.active.descriptions();
         self.activate(wanted);
-        store(&self.saved_file, Some(&wanted.encode_to_vec()));
+
+        // A full disk still permits the removal, so a restart does not bring an old exception back.
+        self.saved_file.save(None);
+        self.saved_file.save(Some(wanted.encode_to_vec()));
 
         let rejected = self.status.rejected.len();
         let in_force = wanted.exceptions.len() - rejected;
@@ -149,6 +151,11 @@ impl Exceptions {
             added: after.difference(&before).cloned().collect(),
             removed: before.difference(&after).cloned().collect(),
         }
+    }
+
+    /// Saves the exceptions if that has failed before.
+    pub(super) fn retry_saving(&mut self) {
+        self.saved_file.retry();
     }
 
     fn activate(&mut self, wanted: &UseExceptions) {
@@ -318,6 +325,29 @@ mod tests {
             assert!(!is_excluded(&exceptions, "Read", "cat"));
             assert!(!is_excluded(&exceptions, "Write", "tar"));
         }
+    }
+
+    #[test]
+    fn full_disk_brings_no_removed_exception_back_and_delays_a_new_one() {
+        let node = Node::new();
+        let mut exceptions = node.receive(for_tar(), &node.key);
+        let for_cp = Exception {
+            condition: "proc.name = cp".to_owned(),
+            ..for_tar()
+        };
+
+        // The agent writes a temporary file first. Each write to /dev/full fails with ENOSPC.
+        let temporary = exceptions.saved_file.path().with_extension("new");
+        std::os::unix::fs::symlink("/dev/full", &temporary).unwrap();
+        exceptions.replace(&UseExceptions {
+            exceptions: vec![SignedException::new("2".to_owned(), for_cp, &node.key)],
+        });
+        assert!(is_excluded(&exceptions, "Read", "cp"));
+        assert!(!is_excluded(&node.start(), "Read", "tar"));
+
+        fs::remove_file(temporary).unwrap();
+        exceptions.retry_saving();
+        assert!(is_excluded(&node.start(), "Read", "cp"));
     }
 
     #[test]

@@ -12,6 +12,7 @@ mod loader;
 #[cfg(test)]
 mod loader_tests;
 mod reloader;
+mod saved_file;
 mod saved_rules;
 mod state;
 mod usage;

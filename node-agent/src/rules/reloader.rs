@@ -233,6 +233,7 @@ impl Reloader {
         let mut status = bundles.status();
         let mut exception_changes = None;
         if let Some(exceptions) = &mut self.exceptions {
+            exceptions.retry_saving();
             exception_changes = uplink
                 .take_exceptions()
                 .map(|wanted| exceptions.replace(&wanted));

@@ -6,9 +6,8 @@ mod limits;
 #[cfg(test)]
 mod tests;
 
-use std::path::Path;
+use std::fs;
 use std::time::Duration;
-use std::{fs, io};
 
 use anyhow::ensure;
 use bytes::Bytes;
@@ -22,9 +21,9 @@ use tracing::{error, info, warn};
 use self::limits::Window;
 use super::files::LoadedRules;
 use super::loader::RuleLoader;
+use super::saved_file::{SavedFile, store};
 use super::usage::Usage;
 use crate::config::BundlesConfig;
-use crate::uplink::spool::atomic_file::{self, Durability};
 
 /// The file with the accepted bundle, a [`SignedBundle`].
 const ACCEPTED_FILE: &str = "rule-bundle";
@@ -43,6 +42,7 @@ pub struct Bundles {
     labels: watch::Receiver<Labels>,
     /// The bundle that is active except during a trial. `None` stands for the configured rules.
     accepted: Option<Verified>,
+    accepted_file: SavedFile,
     /// The usage with the accepted rules.
     baseline: Window,
     trial: Option<Trial>,
@@ -84,6 +84,7 @@ impl Bundles {
         Self {
             labels: labels::watch(&config),
             accepted: None,
+            accepted_file: SavedFile::new(&config.directory, ACCEPTED_FILE),
             baseline: Window::default(),
             trial: None,
             received: Bytes::new(),
@@ -95,12 +96,11 @@ impl Bundles {
 
     /// Loads the bundle that the previous run has accepted, if there is one and it is still valid.
     pub fn start(&mut self, loader: &mut RuleLoader) -> Option<LoadedRules> {
-        let path = self.config.directory.join(ACCEPTED_FILE);
-        if !path.exists() {
+        if !self.accepted_file.path().exists() {
             return None;
         }
 
-        match self.load_saved(&path, loader) {
+        match self.load_saved(loader) {
             Ok(rules) => Some(rules),
             Err(error) => {
                 error!(%error, "failed to load saved rule bundle, using the configured rules");
@@ -112,7 +112,7 @@ impl Bundles {
     /// Records that the bundle on trial, if there is one, has not crashed the agent. Must also be
     /// called at a clean shutdown.
     pub fn end_trial(config: &BundlesConfig) {
-        store(&config.directory.join(TRIAL_FILE), None);
+        record_trial(config, None);
     }
 
     /// Returns the status for heartbeats, without that of the exceptions.
@@ -140,6 +140,8 @@ impl Bundles {
         wanted: Option<UseBundle>,
         loader: &mut RuleLoader,
     ) -> Step {
+        self.accepted_file.retry();
+
         // The error means that the bundle on trial has exceeded a limit. `fail` rolls it back.
         if let Err(reason) = self.measure(usage) {
             return self.fail(self.status().version, reason, loader);
@@ -192,8 +194,9 @@ impl Bundles {
         }
     }
 
-    fn load_saved(&mut self, path: &Path, loader: &mut RuleLoader) -> anyhow::Result<LoadedRules> {
-        let saved = self.verify(SignedBundle::decode(&*fs::read(path)?)?)?;
+    fn load_saved(&mut self, loader: &mut RuleLoader) -> anyhow::Result<LoadedRules> {
+        let bytes = fs::read(self.accepted_file.path())?;
+        let saved = self.verify(SignedBundle::decode(&*bytes)?)?;
         let rules = loader.load_bundle(&saved.bundle)?;
         self.received = saved.signed.signature.clone();
         self.accepted = Some(saved);
@@ -255,7 +258,7 @@ impl Bundles {
             self.interrupted.as_deref() != signature,
             "the agent has crashed or was killed during the trial"
         );
-        store(&self.config.directory.join(TRIAL_FILE), signature);
+        record_trial(&self.config, signature);
 
         let rules = loader.load_bundle(&candidate.bundle)?;
         info!(version = candidate.bundle.version, duration = ?remaining, "started trial of rule bundle");
@@ -280,7 +283,7 @@ impl Bundles {
         let bytes = accepted
             .as_ref()
             .map(|accepted| accepted.signed.encode_to_vec());
-        store(&self.config.directory.join(ACCEPTED_FILE), bytes.as_deref());
+        self.accepted_file.save(bytes);
         Self::end_trial(&self.config);
         self.trial = None;
         self.accepted = accepted;
@@ -311,16 +314,11 @@ impl Bundles {
     }
 }
 
-/// Replaces a file or, without `bytes`, removes it. A failure is only logged: bundles also work
-/// with a full disk, because the cluster sends them again after a restart.
-pub(super) fn store(path: &Path, bytes: Option<&[u8]>) {
-    let stored = match bytes {
-        Some(bytes) => atomic_file::replace(path, bytes, Durability::Synced),
-        None => fs::remove_file(path),
-    };
-    if let Err(error) = stored
-        && (bytes.is_some() || error.kind() != io::ErrorKind::NotFound)
-    {
-        warn!(%error, path = %path.display(), "failed to save the state of rule bundles or exceptions");
+/// Records the signature of the bundle on trial, or that there is none. A failure is only logged, so
+/// that bundles also work with a full disk.
+fn record_trial(config: &BundlesConfig, signature: Option<&[u8]>) {
+    let path = config.directory.join(TRIAL_FILE);
+    if let Err(error) = store(&path, signature) {
+        warn!(%error, path = %path.display(), "failed to record the trial of a rule bundle");
     }
 }

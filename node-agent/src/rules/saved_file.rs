@@ -1,0 +1,102 @@
+//! Keeps on disk what the cluster has sent, so that it is in force from the next start on, even if
+//! the cluster cannot be reached then.
+
+use std::path::{Path, PathBuf};
+use std::{fs, io};
+
+use tracing::warn;
+
+use crate::health::report_problem;
+use crate::uplink::spool::atomic_file::{self, Durability};
+
+/// A file whose failed write does not stop the agent. The health component `saved/NAME` is degraded
+/// until [`Self::retry`] has succeeded.
+#[derive(Debug)]
+pub(super) struct SavedFile {
+    path: PathBuf,
+    component: String,
+    unsaved: Option<UnsavedContent>,
+}
+
+#[derive(Debug)]
+struct UnsavedContent {
+    /// `None` if the file must be removed.
+    bytes: Option<Vec<u8>>,
+}
+
+impl SavedFile {
+    pub(super) fn new(directory: &Path, name: &str) -> Self {
+        Self {
+            path: directory.join(name),
+            component: format!("saved/{name}"),
+            unsaved: None,
+        }
+    }
+
+    pub(super) fn path(&self) -> &Path {
+        &self.path
+    }
+
+    /// Replaces the file or, without `bytes`, removes it.
+    pub(super) fn save(&mut self, bytes: Option<Vec<u8>>) {
+        let problem = store(&self.path, bytes.as_deref()).err().map(|error| {
+            let path = self.path.display();
+            format!("cannot save {path}, so a restart would lose the last change: {error}")
+        });
+
+        let has_failed_before = self.unsaved.is_some();
+        if let Some(problem) = problem.as_ref().filter(|_| !has_failed_before) {
+            warn!("{problem}");
+        }
+        self.unsaved = problem.is_some().then_some(UnsavedContent { bytes });
+        report_problem(&self.component, problem);
+    }
+
+    /// Repeats the last [`Self::save`] if it has failed.
+    pub(super) fn retry(&mut self) {
+        if let Some(unsaved) = &mut self.unsaved {
+            let bytes = unsaved.bytes.take();
+            self.save(bytes);
+        }
+    }
+}
+
+/// Replaces a file or, without `bytes`, removes it if it exists.
+pub(super) fn store(path: &Path, bytes: Option<&[u8]>) -> io::Result<()> {
+    match bytes {
+        Some(bytes) => atomic_file::replace(path, bytes, Durability::Synced),
+        None => match fs::remove_file(path) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+            result => result,
+        },
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tiercel_health::State;
+
+    use super::*;
+    use crate::health::components;
+
+    #[test]
+    fn failed_write_is_shown_until_a_retry_succeeds() {
+        let parent = tempfile::tempdir().unwrap();
+        let directory = parent.path().join("missing");
+        let mut file = SavedFile::new(&directory, "example");
+        let state = || {
+            let mut all = components().all().into_iter();
+            all.find(|it| it.name == "saved/example").map(|it| it.state)
+        };
+
+        file.save(Some(b"first".to_vec()));
+        file.save(Some(b"second".to_vec()));
+        file.retry();
+        assert_eq!(state(), Some(State::Degraded));
+
+        fs::create_dir(&directory).unwrap();
+        file.retry();
+        assert_eq!(state(), Some(State::Ok));
+        assert_eq!(fs::read(file.path()).unwrap(), b"second");
+    }
+}
