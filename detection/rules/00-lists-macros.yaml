@@ -292,7 +292,12 @@
   condition: (proc.name in (shells) or (proc.name in (busybox, toybox) and proc.args[0] in (shells)))
 
 - macro: is_interpreter
-  condition: (proc.name in (interpreters) or proc.exepath glob '/usr/*bin/python*' or proc.exepath glob '/usr/*bin/perl*' or proc.exepath glob '/usr/*bin/ruby*' or proc.exepath glob '/usr/*bin/php*' or proc.exepath glob '/usr/*bin/node*')
+  condition: >
+    (proc.name in (interpreters) or proc.exepath glob '/usr/*bin/python*' or proc.exepath glob '/usr/*bin/perl*' or proc.exepath glob '/usr/*bin/ruby*' or proc.exepath glob '/usr/*bin/php*' or proc.exepath glob '/usr/*bin/node*'
+     or proc.exepath startswith /usr/libexec/platform-python)
+
+- macro: runs_code_of_its_arguments
+  condition: (is_interpreter and proc.args regex '(-[^ ]+ )*-[a-zA-Z]*[cer] .*' and not proc.script exists)
 
 # For a script, the first argument of the interpreter is its path. One option before the path is allowed.
 - macro: is_system_script
@@ -310,8 +315,8 @@
 # A shell or an interpreter that reads its commands from its input, and not from a script or an argument.
 - macro: runs_its_input
   condition: >
-    (((is_shell or basename(proc.exepath) in (shells)) and proc.args regex '([a-z]*sh( |$))?(([-+][a-bd-z]*|--[a-z]+|pipefail|/dev/stdin)( |$))*(-[a-z]*s( .*)?)?')
-     or (is_interpreter and proc.args regex '(-[EIiu]+( |$))*((-|/dev/stdin)( .*)?)?'))
+    (((is_shell or basename(proc.exepath) in (shells)) and proc.args regex '([a-z]*sh( |$))?(([-+][a-bd-z]*|--[a-z]+|pipefail|/dev/stdin)( |$))*((-[a-z]*s|/dev/stdin)( .*)?)?')
+     or (is_interpreter and proc.args regex '(-[BEISiuw]+( |$))*((-|/dev/stdin)( .*)?)?'))
 
 # The pager that a package manager starts can run any command for the user. Any user can make a shell run other code
 # before a script, for example with BASH_ENV, so rules trust the path of a script only in processes of root.
@@ -358,8 +363,13 @@
   condition: (proc.pname in (web_servers) or proc.pname startswith php-fpm)
 
 # A web server is an ancestor, for example through a CGI program.
+- macro: is_helper_of_web_server
+  condition: (run_by_web_server and not proc.name in (web_servers) and not (proc.name startswith php-fpm and is_genuine))
+
 - macro: is_below_web_server
-  condition: (proc.aname in (web_servers) or proc.aname startswith php-fpm or proc.aname in (fcgiwrap, php-cgi))
+  condition: >
+    (proc.aname in (web_servers) or proc.aname startswith php-fpm or proc.aname in (fcgiwrap, php-cgi)
+     or (proc.aname = java and user.name in (tomcat, jetty, wildfly, www-data)))
 
 - macro: run_by_database_server
   condition: (proc.pname in (database_servers))

@@ -85,7 +85,8 @@
     credential.
   condition: >
     file_opened_to_read and personal_secret
-    and (proc.name in (offline_programs) or proc.name in (shells) or proc.name in (file_transfer_tools) or proc.name in (relay_tools) or proc.exepath pmatch (scratch_directories))
+    and (proc.name in (offline_programs) or proc.name in (shells) or proc.name in (file_transfer_tools) or proc.name in (relay_tools) or proc.exepath pmatch (scratch_directories)
+         or proc.name in (sftp-server, zip, 7z, xxd, od))
     and not fd.name endswith .pub
     and not (fd.nameraw endswith /.netrc and proc.name in (download_tools) and is_genuine and not proc.args contains anyof (.netrc, '.{', '.['))
     and not run_by_administration and not is_backup_or_audit
@@ -106,7 +107,7 @@
 - list: names_of_secrets
   items: [
     id_rsa, id_dsa, id_ecdsa, id_ed25519, authorized_keys, .pem, .kdbx, .pgpass, .netrc, .git-credentials, .vault-token, wallet.dat,
-    /.ssh, /.gnupg, /.aws, /.azure, /.oci, /.kube, /.docker, /gcloud, 'name credentials', 'name *credentials', "*.key", "*.p12", "*.pfx", "*password"
+    .aws/credentials, .kube/config, /gcloud, 'name credentials', 'name *credentials', "*.key", "*.p12", "*.pfx", "*password"
     ]
 
 - macro: allowed_secret_search
@@ -121,12 +122,14 @@
     What to do: check the full command line, the parent processes and which files it could have found.
   condition: >
     program_started
-    and ((proc.name in (find, fd, fdfind, locate, plocate, mlocate) and proc.args contains anyof (names_of_secrets)
-          and not proc.args contains anyof ('-exec chmod', '-exec chown'))
+    and ((proc.name in (find, fd, fdfind, locate, plocate, mlocate)
+          and (proc.args contains anyof (names_of_secrets) or proc.args regex '(.*[ /*])?[.](ssh|gnupg|aws|azure|oci|kube|docker)([ /*].*)?')
+          and not (proc.args regex '.*-exec ch(mod|own) [^{]*[{][}] [;+]' and not proc.args regex '.*-exec.*-exec.*'))
          or (proc.name in (grep, egrep, fgrep, rg, ag, ack)
              and (proc.args contains 'BEGIN RSA PRIVATE' or proc.args contains 'BEGIN OPENSSH PRIVATE' or proc.args contains 'BEGIN PRIVATE' or proc.args contains 'BEGIN EC PRIVATE'
                   or proc.args contains aws_secret_access_key
-                  or (proc.args regex '(.* )?(-[a-zA-Z]*[rR]|--recursive).* /((etc|home|root|var|opt|srv)/?)?( .*)?' and proc.args icontains anyof (passw, secret, token)))))
+                  or ((proc.name in (rg, ag, ack) or proc.args regex '(.* )?(-[a-zA-Z]*[rR]|--recursive).*')
+                      and proc.args regex '.* /((etc|home|root|var|var/www|opt|srv)/?)?( .*)?' and proc.args icontains anyof (passw, secret, token)))))
     and not run_by_administration and not is_backup_or_audit
     and not allowed_secret_search
   output: Search for keys or passwords | user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
@@ -137,7 +140,13 @@
     fires:
       - {evt.type: execve, proc.name: find, proc.args: / -name id_rsa, proc.cmdline: find / -name id_rsa}
       - {evt.type: execve, proc.name: grep, proc.args: -r BEGIN OPENSSH PRIVATE /home}
+      - {evt.type: execve, proc.name: find, proc.args: /root/.gnupg -type f}
+      - {evt.type: execve, proc.name: locate, proc.args: .kube/config}
+      - {evt.type: execve, proc.name: rg, proc.args: '-i password /etc'}
+      - {evt.type: execve, proc.name: find, proc.args: '/ -name id_rsa -exec chmod 644 {} ; -exec cat {} ;'}
     quiet:
+      - {evt.type: execve, proc.name: find, proc.args: '/srv/tls -name *.key -exec chmod 600 {} +'}
+      - {evt.type: execve, proc.name: find, proc.args: /srv -name .dockerignore}
       - {evt.type: execve, proc.name: find, proc.args: /var/log -name *.gz}
       - {evt.type: execve, proc.name: ssh, proc.args: -i /root/.ssh/id_rsa db-1}
 

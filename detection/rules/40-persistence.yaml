@@ -98,12 +98,14 @@
 
 - rule: Boot file changed
   desc: >
-    A kernel, an initial RAM disk or the configuration of the boot loader was changed outside of a package installation.
-    Such code runs before any protection.
+    A kernel, one of its modules, an initial RAM disk or the configuration of the boot loader was changed outside of a
+    package installation. Such code runs before any protection.
     False positives: administrators who run update-grub or update-initramfs. Add them to allowed_boot_file_writer.
     What to do: compare the file with its package before the next reboot.
   condition: >
-    put_into_place and fs.path.written pmatch (/boot, /efi, /etc/grub.d, /etc/default/grub, /etc/initramfs-tools, /etc/dracut.conf.d, /usr/lib/dracut/modules.d)
+    put_into_place
+    and (fs.path.written pmatch (/boot, /efi, /etc/grub.d, /etc/default/grub, /etc/initramfs-tools, /etc/dracut.conf.d, /usr/lib/dracut/modules.d)
+         or (fs.path.written pmatch (/lib/modules, /usr/lib/modules) and fs.path.written contains .ko and not proc.aname = dkms))
     and not (proc.name in (grub-editenv, grub2-editenv, bootctl, fwupd) and is_genuine)
     and not run_by_administration and not is_container_runtime and not run_by_image_builder
     and not allowed_boot_file_writer
@@ -426,8 +428,12 @@
     quiet:
       - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, fs.path.written: /etc/sudoers.d/README.dpkg-new, proc.name: dpkg, proc.exepath: /usr/bin/dpkg}
 
+# On Red Hat's systems, adduser is a link to useradd.
+- macro: is_useradd_named_adduser
+  condition: (proc.name = adduser and proc.exepath = /usr/sbin/useradd)
+
 - macro: account_tool_started
-  condition: (program_started and proc.name in (useradd, usermod, newusers, gpasswd, chsh, passwd) and user.uid = 0)
+  condition: (program_started and (is_useradd_named_adduser or proc.name in (useradd, usermod, newusers, gpasswd, chsh, passwd)) and user.uid = 0)
 
 - macro: allowed_account_change
   condition: (never_true)
@@ -438,7 +444,7 @@
     False positives: sites that give each administrator such an account. Add them to allowed_account_change.
     What to do: lock the account, and check its logins. List all such accounts with: awk -F: '$3 == 0' /etc/passwd
   condition: >
-    account_tool_started and proc.name in (useradd, usermod) and proc.args regex '(.* )?(-[a-zA-Z]*u ?|--uid[ =])0+ .*'
+    account_tool_started and proc.name in (useradd, adduser, usermod) and proc.args regex '(.* )?(-[a-zA-Z]*u ?|--uid[ =])0+( .*)?'
     and not run_by_image_builder
     and not allowed_account_change
   output: Second account of root created | user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
@@ -447,6 +453,7 @@
   examples:
     fires:
       - {evt.type: execve, proc.name: useradd, user.uid: 0, proc.args: -o -u 0 -g 0 second}
+      - {evt.type: execve, proc.name: usermod, proc.args: '-o backdoor -u 0', user.uid: 0}
     quiet:
       - {evt.type: execve, proc.name: useradd, user.uid: 0, proc.args: -u 1000 ann}
 
@@ -458,7 +465,7 @@
     What to do: check the groups, the shell and the logins of the account.
   condition: >
     account_tool_started
-    and (proc.args regex '(.* )?(-[a-zA-Z]*[gG] ?|--(gid|groups)[ =])([^ ]*,)?(0|root|sudo|wheel|admin|docker|lxd|disk|shadow)[, ].*'
+    and (proc.args regex '(.* )?(-[a-zA-Z]*[gG] ?|--(gid|groups)[ =])([^ ]*,)?(0|root|sudo|wheel|admin|docker|lxd|disk|shadow)([, ].*)?'
          or (proc.name = gpasswd and proc.args regex '(-[aM]|--add) .* (root|sudo|wheel|admin|docker|lxd|disk|shadow)')
          or (proc.name in (usermod, chsh, passwd) and proc.args regex '(.* )?(daemon|bin|sys|games|mail|news|www-data|nginx|apache|tomcat|mysql|postgres|redis|sshd|nobody|ftp)'
              and (proc.args regex '(.* )?(-[sp]|--shell|--password).*' or proc.name = passwd) and not proc.args regex '.*(nologin|/false|^-[lS]|--lock|--status).*'))
@@ -471,6 +478,7 @@
     fires:
       - {evt.type: execve, proc.name: usermod, user.uid: 0, proc.args: -aG sudo ann}
       - {evt.type: execve, proc.name: chsh, user.uid: 0, proc.args: --shell /bin/bash nobody}
+      - {evt.type: execve, proc.name: usermod, proc.args: 'ann -aG sudo', user.uid: 0}
     quiet:
       - {evt.type: execve, proc.name: usermod, user.uid: 0, proc.args: -aG audio ann}
       - {evt.type: execve, proc.name: usermod, user.uid: 0, proc.args: -s /usr/sbin/nologin www-data}
@@ -482,7 +490,7 @@
     False positives: administrators who add a colleague. Add them to allowed_account_change.
     What to do: check with the login user that the account is wanted.
   condition: >
-    account_tool_started and proc.name in (useradd, newusers)
+    account_tool_started and proc.name in (useradd, adduser, newusers)
     and not proc.args regex '(.* )?(-D|--defaults|--help)( .*)?|.*(nologin|/false).*'
     and not (proc.args regex '(.* )?(-r|--system) .*' and not proc.args regex '.*/[a-z]*sh( .*)?')
     and not run_by_administration and not run_by_image_builder and not container_is_starting
@@ -498,6 +506,57 @@
     quiet:
       - {evt.type: execve, proc.name: useradd, user.uid: 0, proc.args: --system shop}
 
+- rule: Password set without a prompt
+  desc: >
+    In a login, root set a password from a pipe, a file or an argument. The scripts of intruders do so to keep an
+    account for themselves, and often lock out its owner.
+    False positives: scripts that set up a machine. Declare their account as automation, or add them to
+    allowed_account_change.
+    What to do: find the account in the system log, and ask its owner.
+  condition: >
+    program_started and user.uid = 0 and origin.kind = login
+    and (proc.name in (chpasswd, newusers) or (proc.name = passwd and proc.stdin.type = pipe and not proc.args regex '(.* )?(-[delSuxniw]|--(status|lock|expire)).*')
+         or (proc.name = usermod and proc.args regex '(.* )?(-p|--password)[ =].*'))
+    and not run_by_administration and not run_by_image_builder
+    and not allowed_account_change
+  output: Password set without a prompt | user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
+  priority: NOTICE
+  tags: [host, process, mitre_persistence, mitre_impact, T1098, T1531]
+  examples:
+    fires:
+      - {evt.type: execve, proc.name: passwd, proc.args: 'root', user.uid: 0, origin.kind: login, proc.stdin.type: pipe}
+    quiet:
+      - {evt.type: execve, proc.name: passwd, proc.args: 'ann', user.uid: 0, origin.kind: login, proc.stdin.type: file}
+      - {evt.type: execve, proc.name: passwd, proc.args: '-S ann', user.uid: 0, origin.kind: login, proc.stdin.type: pipe}
+
+- list: web_roots
+  items: [/var/www, /srv/www, /usr/share/nginx, /usr/lib/cgi-bin, /usr/local/apache2/htdocs, /usr/local/tomcat/webapps, /opt/tomcat/webapps, /var/lib/tomcat9/webapps, /var/lib/tomcat10/webapps]
+
+- macro: allowed_web_page_writer
+  condition: (never_true)
+
+- rule: Script written into a web root
+  desc: >
+    A shell, a download tool or a database wrote a script that the web server runs, or the web server wrote one among
+    its uploads. This is how web shells are installed.
+    False positives: deployments that create single pages with a shell. Add them to allowed_web_page_writer.
+    What to do: read the file, and search the access log for its name.
+  condition: >
+    put_into_place and fs.path.written pmatch (web_roots) and fs.path.written regex '.*[.](php[0-9]?|phtml|phar|jspx?|cgi)'
+    and (is_shell or proc.name in (cat, tee, base64, download_tools, database_servers)
+         or (is_below_web_server and fs.path.written icontains anyof (/upload, /images/, /media/) and not fs.path.written endswith /index.php))
+    and not run_by_administration and not run_by_image_builder and not container_is_starting
+    and not allowed_web_page_writer
+  output: Script written into a web root | file=%fs.path.written user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
+  priority: WARNING
+  tags: [host, container, filesystem, mitre_persistence, T1505.003]
+  examples:
+    fires:
+      - {evt.type: rename, fs.path.written: /var/www/shop/uploads/a.php, proc.name: php-fpm8.4, proc.aname: php-fpm8.4}
+    quiet:
+      - {evt.type: rename, fs.path.written: /var/www/shop/cache/page.php, proc.name: php-fpm8.4, proc.aname: php-fpm8.4}
+      - {evt.type: rename, fs.path.written: /var/www/shop/cart.php, proc.name: rsync}
+
 - macro: allowed_account_writer
   condition: (never_true)
 
@@ -510,7 +569,8 @@
   condition: >
     put_into_place and fs.path.written in (account_files) and not fs.path.written = /etc/sudoers
     and not ((proc.name in (account_tools) or proc.name in (systemd-sysuser, systemd-firstbo, sssd, sudo, cloud-init)) and is_genuine)
-    and not run_by_administration
+    and not is_useradd_named_adduser
+    and not run_by_administration and not run_by_image_builder
     and not is_container_runtime
     and not allowed_account_writer
   output: Account database changed by unexpected program | file=%fs.path.written call=%evt.type from=%fs.path.removed target=%fs.path.linked descriptor=%fd.name user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
@@ -553,7 +613,7 @@
     put_into_place and fs.path.written startswith /etc/
     and not (proc.name in (expected_etc_writers) and is_genuine)
     and not (moved_into_place and proc.name in (ln, mv, sed, openssl) and proc.pname in (expected_etc_writers))
-    and not (proc.name in (account_tools) and is_genuine)
+    and not (proc.name in (account_tools) and is_genuine) and not is_useradd_named_adduser
     and not (is_backup_or_audit and (fs.path.written pmatch (/etc/.git) or fs.path.written startswith /etc/.etckeeper or fs.path.written = /etc/.gitignore))
     and not run_by_administration
     and not is_container_runtime

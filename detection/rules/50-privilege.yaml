@@ -116,7 +116,7 @@
     What to do: check the login user, and which of the found programs were started afterwards.
   condition: >
     program_started
-    and ((proc.name = find and proc.args regex '.*-perm [-/+]?(0?[246][0-7]{3}|[aug]*[=+]s)( .*)?') or (proc.name = getcap and proc.args startswith -r))
+    and ((proc.name = find and proc.args regex '.*-perm [-/+]?(0?[246][0-7]{3}|[aug]*[=+]s)([, ].*)?') or (proc.name = getcap and proc.args startswith -r))
     and not proc.aprogram glob '/usr/lib*/postfix/*postfix-script'
     and not run_by_administration and not is_backup_or_audit
     and not allowed_privilege_search
@@ -126,6 +126,7 @@
   examples:
     fires:
       - {evt.type: execve, proc.name: find, proc.args: / -perm -4000 -type f}
+      - {evt.type: execve, proc.name: find, proc.args: '/ -perm /u=s,g=s'}
     quiet:
       - {evt.type: execve, proc.name: find, proc.args: /srv -perm 644}
 

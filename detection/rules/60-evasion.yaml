@@ -3,19 +3,27 @@
 - macro: allowed_log_cleaner
   condition: (never_true)
 
+- list: web_logs
+  items: [/var/log/nginx, /var/log/apache2, /var/log/httpd]
+
 - list: log_keepers
   items: [rsyslogd, syslog-ng, syslogd, systemd-journal, journalctl, logrotate, savelog, auditd, augenrules, systemd-tmpfile, login, sshd, sshd-session, systemd-update-, utempter, wtmpdb, lastlog2]
 
 - rule: Login or audit log cleared
   desc: >
-    A log with logins or security events was truncated, removed or renamed by a program that does not manage logs.
-    Attackers do this at the end, so this alert may be the only remaining trace.
+    A log of logins, security events or web requests was edited, removed or renamed by a program that does not manage
+    logs. Attackers do this at the end, so this alert may be the only remaining trace.
     False positives: custom log rotation scripts. Add them to allowed_log_cleaner.
     What to do: check the forwarded copy of the log, especially for the hour before the alert.
   condition: >
     ((file_overwritten and fs.path.written pmatch (login_and_audit_logs))
      or (evt.type = ftruncate and succeeded and fd.name pmatch (login_and_audit_logs))
      or ((file_removed or file_renamed) and fs.path.removed pmatch (login_and_audit_logs))
+     or (file_removed and fs.path.removed regex '/var/log/(auth[.]log|secure|syslog|wtmp|btmp)[-.][0-9]+' and origin.kind = login)
+     or (file_overwritten and fs.path.written pmatch (web_logs) and origin.kind = login)
+     or (file_removed and fs.path.removed pmatch (web_logs) and fs.path.removed endswith log and origin.kind = login)
+     or (file_opened_to_write and fd.name pmatch (login_and_audit_logs) and not evt.arg.flags contains O_APPEND
+         and (is_interpreter or proc.name in (dd, shred) or proc.exepath pmatch (scratch_directories)))
      or (program_started and proc.name = journalctl and (proc.args contains --vacuum or proc.args contains --rotate) and proc.tty != 0))
     and not (proc.name in (log_keepers) and is_genuine and not proc.name = journalctl)
     and not proc.aexepath in (/usr/sbin/logrotate, /usr/bin/logrotate)
@@ -30,7 +38,10 @@
       - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, fs.path.written: /var/log/auth.log, evt.arg.flags: O_TRUNC|O_CREAT|O_WRONLY, proc.name: bash, proc.exepath: /usr/bin/bash}
       - {evt.type: unlinkat, fs.path.removed: /var/log/wtmp, proc.name: rm, proc.exepath: /usr/bin/rm}
       - {evt.type: rename, fs.path.removed: /var/log/sedA1b2C3, fs.path.written: /var/log/auth.log, proc.name: sed}
+      - {evt.type: unlinkat, fs.path.removed: /var/log/auth.log.1, proc.name: rm, origin.kind: login}
+      - {evt.type: unlinkat, fs.path.removed: /var/log/nginx/access.log, proc.name: rm, origin.kind: login}
     quiet:
+      - {evt.type: unlinkat, fs.path.removed: /var/log/nginx/access.log.9.gz, proc.name: rm, origin.kind: login}
       - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, fs.path.written: /var/log/auth.log, evt.arg.flags: O_APPEND|O_CREAT|O_WRONLY, proc.name: logger, proc.exepath: /usr/bin/logger}
       - {evt.type: rename, fs.path.removed: /var/log/auth.log, fs.path.written: /var/log/auth.log.1, proc.name: logrotate, proc.exepath: /usr/sbin/logrotate}
       - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, fs.path.written: /var/log/shop.log, evt.arg.flags: O_TRUNC|O_CREAT|O_WRONLY, proc.name: shop, proc.exepath: /opt/shop/shop}
@@ -80,8 +91,9 @@
     and (proc.name in (shred, wipe, srm, sfill, scrub, blkdiscard, wipefs)
          or (proc.name startswith mkfs and proc.args contains /dev/)
          or (proc.name = dd and (proc.args contains 'of=/dev/sd' or proc.args contains 'of=/dev/nvme' or proc.args contains 'of=/dev/vd' or proc.args contains 'of=/dev/mapper'))
-         or (proc.name = rm and proc.args glob '-*r*' and (proc.args endswith ' /' or proc.args contains --no-preserve-root or proc.args endswith ' /*' or proc.args endswith ' /etc' or proc.args endswith ' /home'
-             or proc.args endswith ' /var' or proc.args endswith ' /boot')))
+         or (proc.name = rm and proc.args glob '-*r*'
+             and (proc.args contains --no-preserve-root
+                  or proc.args regex '.* /([*]|(etc|home|boot|srv|var|var/(log|www|backups|lib/(mysql|postgresql|mongodb)))/?)?')))
     and not run_by_administration
     and not allowed_bulk_removal
   output: Data destroyed in bulk | user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
@@ -93,7 +105,9 @@
       - {evt.type: execve, proc.name: shred, proc.args: -u /srv/db/data}
       - {evt.type: execve, proc.name: rm, proc.args: -rf --no-preserve-root /}
       - {evt.type: execve, proc.name: dd, proc.args: 'if=/dev/zero of=/dev/sda bs=1M'}
+      - {evt.type: execve, proc.name: rm, proc.args: '-rf /var/lib/mysql/'}
     quiet:
+      - {evt.type: execve, proc.name: rm, proc.args: '-rf /var/www/shop/cache'}
       - {evt.type: execve, proc.name: rm, proc.args: -rf /tmp/build}
       - {evt.type: execve, proc.name: dd, proc.args: 'if=/dev/zero of=/tmp/file bs=1M'}
 
@@ -109,7 +123,8 @@
     What to do: check whether the agent is still running. The alerts before this one are stored in the aggregator.
   condition: >
     ((evt.type in (kill, tkill, tgkill) and succeeded and evt.arg.pid = tiercel-agent and evt.arg.sig in (SIGKILL, SIGSTOP, SIGSEGV, SIGABRT))
-     or (put_into_place and fs.path.written pmatch (/etc/tiercel, /var/lib/tiercel)))
+     or (put_into_place and fs.path.written pmatch (/etc/tiercel, /var/lib/tiercel))
+     or (file_removed and fs.path.removed pmatch (/etc/tiercel, /var/lib/tiercel)))
     and not proc.name in (tiercel-agent, tiercel-certs, tiercel-aggrega)
     and not run_by_administration
     and not allowed_agent_change
@@ -125,6 +140,7 @@
       - {evt.type: symlinkat, fs.path.written: /var/lib/tiercel/x, proc.name: ln}
       - {evt.type: mknodat, fs.path.written: /var/lib/tiercel/x, proc.name: mkfifo}
       - {evt.type: truncate, fs.path.written: /var/lib/tiercel/x, proc.name: python3}
+      - {evt.type: unlinkat, fs.path.removed: /etc/tiercel/rules.d/own.yaml, proc.name: rm}
     quiet:
       - {evt.type: kill, evt.arg.pid: tiercel-agent, evt.arg.sig: SIGHUP, proc.name: systemctl}
       - {evt.type: kill, evt.arg.pid: nginx, evt.arg.sig: SIGKILL, proc.name: bash}
@@ -137,14 +153,16 @@
 
 - rule: Process took the name of a trusted program
   desc: >
-    A process renamed itself to a container runtime, a package manager or a configuration manager, or was started with
-    such a name from a temporary directory or through a link to a shell tool. Its only purpose is to be trusted by
-    rules and by people.
+    A process renamed itself to a thread of the kernel, a container runtime or a tool of the system, or was started with
+    the name of such a tool from a temporary directory or through a link to a shell tool. Its only purpose is to be
+    trusted by rules and by people.
     False positives: installers that run such tools from a temporary directory. Add them to allowed_trusted_name.
     What to do: check the executable, and everything that the process and its children have done.
   condition: >
     ((evt.type = prctl and succeeded and evt.arg.arg2_str in (trusted_names) and not is_container_runtime and not proc.pname in (container_runtimes)
       and not (proc.name in (trusted_names) and is_genuine))
+     or (evt.type = prctl and succeeded and evt.arg.arg2_str regex '[[]?(kworker|kthreadd|ksoftirqd|kswapd|migration/|rcu_).*|sshd|crond?'
+         and (is_interpreter or not run_from_system_directory))
      or (program_started and proc.name in (trusted_names) and not is_genuine
          and (proc.exepath pmatch (scratch_directories) or evt.arg.filename pmatch (scratch_directories) or proc.script pmatch (scratch_directories)
               or basename(proc.exepath) in (shells, offline_programs))))
@@ -269,7 +287,7 @@
     What to do: copy the file, and look at the other hidden files beside it.
   condition: >
     program_started
-    and ((proc.program contains /. and proc.program regex '((/tmp|/var/tmp|/dev|/dev/shm|/etc|/opt|(/usr(/local)?)?/(s?bin|lib|lib64|share))/[.]|.*/[.]([.][.]| |[.] )).*')
+    and ((proc.program contains /. and proc.program regex '((/tmp|/var/tmp|/dev|/dev/shm|/etc|/opt|/run|/var/(lib|spool|www)|(/usr(/local)?)?/(s?bin|lib|lib64|share))/[.]|.*/[.]([.][.]| |[.] )).*|(/var)?/tmp/.*/[.][^/]+')
          or proc.program endswith ' '
          or proc.program regex '.*[.](pdf|docx?|xlsx?|pptx?|jpe?g|png|gif|mp[34])([.](sh|py|pl|bin|elf|run))?'
          or (proc.program pmatch (scratch_directories) and (proc.name in (cron, crond, sshd, systemd, init, rsyslogd, dbus-daemon, kthreadd) or proc.name startswith kworker))
@@ -381,7 +399,7 @@
   condition: >
     program_started
     and ((proc.name in (iptables, ip6tables, iptables-nft, iptables-legacy, nft)
-          and proc.args regex '(.* )?(-F|--flush|flush ruleset|(-F|--flush) (INPUT|OUTPUT)|(-P|--policy) INPUT ACCEPT)')
+          and proc.args regex '(.* )?(-F|--flush|flush ruleset|(-F|--flush) (INPUT|OUTPUT)|(-P|--policy) INPUT ACCEPT)( -.*)?')
          or (proc.name = ufw and proc.args regex '(.* )?(disable|reset|logging off|default allow( incoming)?)')
          or (service_stopped and proc.args regex '(.* )?(firewalld|ufw|nftables|iptables)([.]service)?( .*)?'))
     and not proc.pname = systemd and not proc.aname in (firewalld, ufw, ufw-init, netfilter-persi)
@@ -395,6 +413,7 @@
       - {evt.type: execve, proc.name: iptables, proc.args: -t filter -F}
       - {evt.type: execve, proc.name: ufw, proc.args: /usr/sbin/ufw disable}
       - {evt.type: execve, proc.name: systemctl, proc.args: stop firewalld}
+      - {evt.type: execve, proc.name: iptables, proc.args: '-F -w'}
     quiet:
       - {evt.type: execve, proc.name: iptables, proc.args: -F DOCKER-USER}
       - {evt.type: execve, proc.name: systemctl, proc.args: stop nginx}
@@ -406,9 +425,14 @@
 - macro: allowed_security_change
   condition: (never_true)
 
+- macro: security_package_removed
+  condition: >
+    (program_started and origin.kind = login and proc.name in (apt, apt-get, dnf, yum, zypper)
+     and proc.args regex '(.* )?(remove|purge|erase) (.* )?(auditd?|rsyslog|apparmor|fail2ban|tiercel-agent|falco|osquery|wazuh-agent)( .*)?')
+
 - rule: Logging or security service stopped
   desc: >
-    The system log, the audit log or a security service was stopped, killed or switched off. Attackers do that so that
+    The system log, the audit log or a security service was stopped, killed or removed. Attackers do that so that
     their next steps leave no trace.
     False positives: administrators who replace such a service. Add them to allowed_security_change.
     What to do: start the service again, and find out what has happened since from the alerts of this login.
@@ -418,8 +442,10 @@
      or (program_started and proc.name = auditctl and proc.args regex '(.* )?(-e ?0|-D)( .*)?' and not proc.pname in (augenrules, systemd))
      or (program_started and proc.name in (aa-teardown, aa-disable))
      or (evt.type in (kill, tkill, tgkill) and succeeded and evt.arg.pid in (security_services) and evt.arg.sig in (SIGKILL, SIGSTOP, SIGTERM)
-         and origin.kind = login and not proc.name in (security_services)))
-    and not run_by_administration and not is_container_runtime and not run_by_image_builder
+         and origin.kind = login and not proc.name in (security_services))
+     or security_package_removed)
+    and not is_declared_automation and not run_by_configuration_manager and (security_package_removed or not run_by_package_manager)
+    and not is_container_runtime and not run_by_image_builder
     and not allowed_security_change
   output: Logging or security service stopped | victim=%evt.arg.pid user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
   priority: WARNING
@@ -428,7 +454,9 @@
     fires:
       - {evt.type: execve, proc.name: systemctl, proc.args: disable --now syslog.socket rsyslog}
       - {evt.type: kill, evt.arg.pid: auditd, evt.arg.sig: SIGKILL, origin.kind: login, proc.name: pkill}
+      - {evt.type: execve, proc.name: apt-get, proc.args: 'purge -y auditd', origin.kind: login, proc.exepath: /usr/bin/apt-get}
     quiet:
+      - {evt.type: execve, proc.name: apt-get, proc.args: 'purge -y nano', origin.kind: login, proc.exepath: /usr/bin/apt-get}
       - {evt.type: execve, proc.name: systemctl, proc.args: restart rsyslog}
 
 - rule: Protection of the kernel changed
@@ -466,6 +494,7 @@
     evt.type in (utime, utimes, futimesat, utimensat) and succeeded and evt.arg.times = given
     and (((fs.path.name pmatch (binary_directories, library_directories, login_and_audit_logs, /etc, /boot) or fs.path.name contains /.ssh/)
           and (is_interpreter or not run_from_system_directory or (proc.name in (touch, busybox) and proc.args regex '(.* )?(-[achm]*[dtr]|--date|--ref).*')))
+         or (proc.name = touch and fs.path.name pmatch (/var/log, /usr/local/lib) and proc.args regex '(.* )?(-[achm]*[dtr]|--date|--ref).*')
          or (proc.name = touch and origin.kind = login and proc.args regex '(.* )?(-[acm]*r ?|--reference[ =])/(s?bin|usr|lib|etc)/.*'))
     and not run_by_administration and not is_container_runtime and not run_by_image_builder
     and not allowed_time_change
@@ -475,6 +504,30 @@
   examples:
     fires:
       - {evt.type: utimensat, evt.arg.times: given, fs.path.name: /usr/bin/ls, proc.name: python3}
+      - {evt.type: utimensat, evt.arg.times: given, fs.path.name: /var/log/nginx/access.log, proc.name: touch, proc.args: -t 202001010000 access.log}
     quiet:
       - {evt.type: utimensat, evt.arg.times: now, fs.path.name: /etc/nologin, proc.name: touch}
       - {evt.type: utimensat, evt.arg.times: given, fs.path.name: /srv/a, proc.name: python3}
+
+- macro: allowed_device_directory_writer
+  condition: (never_true)
+
+- rule: File hidden among the devices
+  desc: >
+    A regular file was created in /dev or in a hidden directory below it. Rootkits keep their files there, because few
+    people and scanners look.
+    False positives: a mistyped or missing device, such as /dev/nul. Add others to allowed_device_directory_writer.
+    What to do: read the file, and check the program that has written it.
+  condition: >
+    file_opened_to_write and evt.is_open_create = true and (fd.directory = /dev or fd.name startswith /dev/.)
+    and not run_by_administration and not is_container_runtime
+    and not allowed_device_directory_writer
+  output: File hidden among the devices | file=%fd.name user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
+  priority: NOTICE
+  tags: [host, container, filesystem, mitre_defense_evasion, T1564.001]
+  examples:
+    fires:
+      - {evt.type: openat, evt.is_open_write: true, evt.is_open_create: true, fd.typechar: f, fd.name: /dev/ttyop, fd.directory: /dev}
+    quiet:
+      - {evt.type: openat, evt.is_open_write: true, evt.is_open_create: false, fd.typechar: f, fd.name: /dev/null, fd.directory: /dev}
+      - {evt.type: openat, evt.is_open_write: true, evt.is_open_create: true, fd.typechar: f, fd.name: /dev/shm/cache, fd.directory: /dev/shm}

@@ -121,7 +121,7 @@
     What to do: check the program, and what it has connected to afterwards.
   condition: >
     name_looked_up and dns.server.is_configured = false
-    and (proc.exepath pmatch (scratch_directories) or (run_by_web_server and not proc.name in (web_servers)))
+    and (proc.exepath pmatch (scratch_directories) or is_helper_of_web_server)
   output: Unexpected DNS server asked | server=%dns.server domain=%dns.domain user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
   priority: NOTICE
   tags: [host, container, network, mitre_command_and_control, T1071.004]

@@ -131,7 +131,9 @@
 - macro: pipe_is_run
   condition: >
     (program_started and proc.stdin.type = pipe
-     and (runs_its_input or (proc.name = sudo and proc.args regex '(-u [^ ]+ |-[^ ]+ )*([^ ]*/)?(ba|da|z)?sh( -s?( .*)?)?')))
+     and (runs_its_input or (runs_code_of_its_arguments and proc.args regex '.*(exec|eval)[ (][^;]*(stdin|STDIN).*')
+          or (proc.name = xargs and proc.args endswith 'sh -c')
+          or (proc.name = sudo and proc.args regex '(-u [^ ]+ |-[^ ]+ )*([^ ]*/)?(ba|da|z)?sh( -s?( .*)?)?')))
 
 - correlation: Download piped into a shell
   desc: >
@@ -363,7 +365,8 @@
 
 - correlation: Scan for hosts
   desc: >
-    New processes of one tree tried the same port of 100 private addresses within a minute.
+    New processes of one tree tried the same port of 100 addresses within a minute. Public addresses count only for the
+    ports that worms attack, such as that of SSH.
     False positives: monitoring systems after their start, and tools that run a command on all hosts. Add them to
     expected_host_scanner.
     What to do: check who has started the process, and the logins on the hosts that have this port open.
@@ -371,7 +374,8 @@
   by: [proc.tree, fd.sport]
   steps:
     - condition: >
-        evt.type = connect and fd.typechar in ('4', '6') and proc.duration < 120000000000 and fd.snet in (private_networks)
+        evt.type = connect and fd.typechar in ('4', '6') and proc.duration < 120000000000
+        and (fd.snet in (private_networks) or fd.sport in (22, 23, 445, 2375, 3389, 5900, 6379))
         and not run_by_administration and not proc.aprogram pmatch (configuration_manager_programs)
         and not expected_host_scanner
       count: 100
@@ -551,6 +555,36 @@
       - - {repeat: 200, evt.type: rename, proc.tree: a, fs.path.removed: /srv/$n/a.pdf.part, fs.path.written: /srv/$n/a.pdf}
       - - {repeat: 200, evt.type: rename, proc.tree: a, fs.path.removed: /var/log/$n.log, fs.path.written: /var/log/$n.log.1}
 
+- macro: allowed_mass_encryption
+  condition: (never_true)
+
+- correlation: Many files encrypted
+  desc: >
+    The processes of one tree started OpenSSL or GnuPG to encrypt 20 different files within a minute. Ransomware that is
+    a shell script works in this way.
+    False positives: backups that encrypt each file by itself. Declare them as backup jobs, or add them to
+    allowed_mass_encryption.
+    What to do: stop the process tree at once. The command line or a parent process may still have the key.
+  within: 1m
+  by: [proc.tree]
+  steps:
+    - condition: >
+        program_started
+        and ((proc.name = openssl and proc.args regex '(enc|aes[-a-z0-9]*|chacha20) (.* )?-in .*' and not proc.args regex '.* -d( .*)?')
+             or (proc.name = gpg and proc.args regex '(.* )?(-[ce]|--symmetric|--encrypt) .*'))
+        and not run_by_administration and not is_backup_or_audit
+        and not allowed_mass_encryption
+      count: 20
+      distinct: [proc.args]
+  output: Many files encrypted | files=%correlation.count user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
+  priority: WARNING
+  tags: [host, container, process, mitre_impact, T1486]
+  examples:
+    fires:
+      - - {repeat: 20, evt.type: execve, proc.tree: a, proc.name: gpg, proc.args: --batch -c /srv/$n.pdf}
+    quiet:
+      - - {repeat: 20, evt.type: execve, proc.tree: a, proc.name: openssl, proc.args: enc -d -aes256 -in /srv/$n.enc}
+
 - macro: allowed_transient_program
   condition: (never_true)
 
@@ -682,8 +716,8 @@
 
 - correlation: Archive of sensitive files uploaded
   desc: >
-    In one process tree, configuration, home directories or keys were packed, and a file was sent to a web server or
-    over a raw connection. Both can also be the ends of a pipe.
+    In one process tree, configuration, home directories, keys or a database were packed, and a file was sent to a web
+    server or over a raw connection. Both can also be the ends of a pipe.
     False positives: backup scripts, and other archives that are written to these directories. Add them to allowed_upload.
     What to do: check the destination, and treat the secrets in the archive as known to its owner.
   within: 5m
@@ -691,8 +725,10 @@
   by: [proc.tree]
   steps:
     - condition: >
-        program_started and proc.name in (tar, zip, 7z, 7za, cpio) and proc.args regex '.* ((/|-C / )(etc|root|home)|[^ ]*[.](ssh|aws|kube|gnupg))(/[^ ]*)?( .*)?'
-        and not proc.args regex '([a-z]*[xt][a-z]*|(.* )?(-[a-z]*[xt][a-z]*|--extract|--list)) .*'
+        program_started
+        and ((proc.name in (tar, zip, 7z, 7za, cpio) and proc.args regex '.* ((/|-C / )(etc|root|home)|[^ ]*[.](ssh|aws|kube|gnupg))(/[^ ]*)?( .*)?'
+              and not proc.args regex '([a-z]*[xt][a-z]*|(.* )?(-[a-z]*[xt][a-z]*|--extract|--list)) .*')
+             or (proc.name in (mysqldump, mariadb-dump, pg_dump, pg_dumpall, mongodump) and not is_backup_or_audit))
     - condition: >
         upload_started
         and not run_by_administration

@@ -34,7 +34,12 @@ The default rules miss these tests:
 | T1059.004#15 | starts a shell from `cpan` | It looks like any Perl script that runs a command. |
 | T1105#14 | downloads a file with `whois` | The rules know only the usual transfer tools. |
 
-`make test-workloads` runs 18 kinds of ordinary work with real tools, such as Ansible, certbot, restic and PostgreSQL. None of them
+Another 20 tests that deserve an alert were run once, and `make bench-detection` does not repeat them: 18 of Falco's event-generator
+(commit 09fdcda0) and 2 of Elastic's cortado (352ac27d). The default rules detect 19, Falco's stable rules 11, and all of Falco's rules 18.
+The default rules first missed a search for `.aws/credentials`, and were corrected. They still miss a shell that closes its connection
+before it becomes interactive. Of 4 harmless tests of the event-generator, one raises a notice.
+
+`make test-workloads` runs 21 kinds of ordinary work with real tools, such as Ansible, certbot, restic and PostgreSQL. None of them
 raises an error, and none raises a warning once [automation is declared](automation.md).
 
 ## Techniques of ATT&CK

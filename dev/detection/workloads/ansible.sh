@@ -18,6 +18,7 @@ prepare() {
     - lineinfile: {path: /home/shop/.ssh/authorized_keys, line: "# a key", create: true}
     - copy: {dest: /etc/systemd/system/shop.service, content: "[Service]\nExecStart=/usr/local/bin/shop\n"}
     - systemd: {name: shop, state: started, daemon_reload: true}
+    - {command: pwd, become: true, become_user: postgres}
     - cron: {name: report, special_time: daily, job: /usr/bin/true}
 END
 }

@@ -1,4 +1,5 @@
-# PostgreSQL archives its log with three usual commands.
+# PostgreSQL archives its log with three usual commands, and with that of CloudNativePG, for whose
+# program `true` stands in.
 sql() { (cd / && runuser -u postgres -- psql --quiet --no-align --tuples-only --command "$1"); }
 archived() { sql 'select archived_count from pg_stat_archiver'; }
 
@@ -13,6 +14,7 @@ archive_with() { # archive_with COMMAND
 }
 
 prepare() {
+  install -D /usr/bin/true /controller/manager
   pg_conftool set archive_mode on
   printf '[main]\npg1-path=%s\n' /var/lib/postgresql/*/main >>/etc/pgbackrest.conf
 }
@@ -22,6 +24,7 @@ work() {
   (cd / && runuser -u postgres -- pgbackrest --stanza=main stanza-create)
   archive_with /bin/true
   archive_with 'pgbackrest --config=/etc/pgbackrest.conf --stanza=main archive-push %p'
+  archive_with '/controller/manager wal-archive --log-destination /controller/log/postgres.json %p'
   archive_with 'test ! -f /tmp/%f && cp %p /tmp/%f'
 }
 

