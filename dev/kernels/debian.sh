@@ -103,6 +103,7 @@ make_initrd() { # make_initrd RELEASE UNPACKED-PACKAGES
 while read -r module; do /busybox insmod "$module"; done </modules
 /busybox mount -t devtmpfs devtmpfs /dev
 /busybox mount -t ext4 /dev/vda /disk
+/busybox cp /overlay.ko /disk/ # A scenario loads this module again, as a rootkit would be loaded.
 exec /busybox switch_root /disk /guest/init.sh
 END
   (cd "$root" && find . | cpio --quiet -o -H newc) >"$unpacked/initrd.cpio"

@@ -25,6 +25,9 @@ const TOOL_LIMIT: Duration = Duration::from_secs(30);
 /// Reported for the first process of a container with all capabilities.
 const AT_START: &str = "Privileged container started";
 
+/// This rule is disabled by default.
+const PATH_CHANGED: &str = "Path changed during a system call";
+
 /// Names and scripts of benign steps.
 const BENIGN: &[(&str, &str)] = &[
     (
@@ -134,17 +137,16 @@ fn process_names_fit_into_15_bytes() {
 }
 
 /// The rules about system calls that no step of a suite triggers.
-const RULES_WITHOUT_A_STEP: [&str; 6] = [
-    // `attacks_in_a_container_are_reported` checks this rule.
+const RULES_WITHOUT_A_STEP: [&str; 5] = [
+    // These rules have tests of their own in this file.
     AT_START,
-    // The container of the suite has neither a terminal nor a path of the host.
-    "Shell with a terminal in a container",
+    PATH_CHANGED,
+    // This rule needs Docker, so its test is in tests/capture/containers.
     "Container started with a sensitive host path",
-    // These need a module for the running kernel, and an exploit.
+    // This rule needs a module for the running kernel: see dev/kernels/guest/scenarios/smoke.sh.
     "Kernel module loaded by unexpected program",
+    // Only an exploit of the kernel triggers this rule, so no test with a real program exists.
     "Program started with unexplained privileges",
-    // This rule is disabled by default.
-    "Path changed during a system call",
 ];
 
 /// The examples of a rule are invented events, so only a real program shows that it can match.
@@ -168,6 +170,18 @@ fn new_rule_needs_an_attack_with_a_real_program() {
 
     let without_a_step: BTreeSet<&str> = rules.filter(|rule| !attacked.contains(rule)).collect();
     assert_eq!(without_a_step, BTreeSet::from(RULES_WITHOUT_A_STEP));
+}
+
+/// Alerts are assigned to the first step with a name, so a second one would not be tested.
+#[test]
+fn steps_of_a_suite_have_different_names() {
+    for suite in Suite::value_variants() {
+        let mut names = BTreeSet::new();
+        for step in suite.steps() {
+            let name = step.script().0.to_owned();
+            assert!(names.insert(name.clone()), "{suite:?} has {name} twice");
+        }
+    }
 }
 
 #[test]
@@ -238,6 +252,30 @@ fn attacks_in_a_container_are_reported() {
         1,
         "{AT_START}"
     );
+}
+
+#[test]
+fn path_that_changes_during_a_call_is_reported_once_its_rule_is_enabled() {
+    // While Python has a lease on the file, the call of its second thread waits in the kernel.
+    const RACE: &str = r#"touch calm; python3 -c "
+import ctypes, fcntl, os, signal, threading
+leased = os.open('calm', os.O_RDONLY)
+signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGIO])
+fcntl.fcntl(leased, fcntl.F_SETLEASE, fcntl.F_RDLCK)
+path = ctypes.create_string_buffer(b'calm')
+threading.Thread(target=ctypes.CDLL(None).truncate, args=(path, 0)).start()
+signal.sigwait([signal.SIGIO])
+path.value = b'wild'
+os.close(leased)""#;
+    if let Some(why) = missing_kernel_support() {
+        return skip("path_that_changes_during_a_call", &why);
+    }
+
+    let enabled =
+        format!("- {{rule: {PATH_CHANGED}, enabled: true, override: {{enabled: replace}}}}");
+    let test = AttackTest::start("path-change", rule_files(), &enabled, "first").unwrap();
+    let alerts = test.run([("race", RACE)]).unwrap();
+    assert_eq!(rules_of("race", &alerts), [PATH_CHANGED]);
 }
 
 #[test]

@@ -20,7 +20,8 @@ use std::time::Duration;
 
 use serde_json::Value;
 use tiercel_tests::harness::{
-    Agent, AgentSetup, Scope, Scratch, metric_sum, missing_kernel_support, skip, wait_for,
+    Agent, AgentSetup, Scope, Scratch, default_rules, metric_sum, missing_kernel_support, skip,
+    wait_for,
 };
 
 use engine::Engine;
@@ -203,6 +204,44 @@ fn first_event_of_a_podman_container_has_metadata() {
 #[test]
 fn first_event_of_a_docker_container_has_metadata() {
     check("docker-containers", "/usr/sbin/dockerd", Engine::docker);
+}
+
+#[test]
+fn default_rules_report_a_container_with_a_sensitive_path_of_the_host() {
+    const TEST: &str = "host-path";
+    const RULE: &str = "Container started with a sensitive host path";
+    if let Some(why) = missing_kernel_support() {
+        return skip(TEST, &why);
+    }
+    if !Path::new("/usr/sbin/dockerd").exists() {
+        return skip(TEST, "dockerd is not installed");
+    }
+
+    let scratch = Scratch::new(TEST).unwrap();
+    let engine = Engine::docker(&scratch).unwrap();
+    if let Err(why) = engine.prepare(&image::layer(&scratch)) {
+        return skip(TEST, &format!("Docker cannot run a container here: {why}"));
+    }
+    let setup = AgentSetup {
+        rules: vec![default_rules()],
+        scope: Scope::ProcessTree.section(),
+        uplink: None,
+    };
+    let agent = Agent::start_with(&scratch.join("agent"), &setup, |config| {
+        config["containers"] = engine.section();
+        config["containers"]["metadata_timeout"] = "10s".into();
+    })
+    .unwrap();
+
+    // The harmless container is first, so an alert about it would precede the expected one.
+    for path in ["/usr/share", "/etc"] {
+        let volume = format!("--volume={path}:/data:ro");
+        engine.start(&["--network=none", &volume], PROGRAM).unwrap();
+    }
+    let first_alert = || agent.alerts().into_iter().find(|it| it["rule"] == RULE);
+    let alert = wait_for(RULE, ALERTS_LIMIT, first_alert).unwrap();
+    let mounts = alert["output_fields"]["container.mounts"].as_str().unwrap();
+    assert!(mounts.starts_with("/etc:/data:"), "{mounts}");
 }
 
 /// The first step of a correlation happens in a container whose events wait for their metadata. The

@@ -12,6 +12,7 @@ create_container "$linker" "/system.slice/docker-$linker.scope" ln -s /etc/shado
 cp /usr/bin/true /dev/shm/dropped
 cp /usr/bin/true /root/backdoor
 touch /root/.bash_history
+busybox rmmod overlay
 rm -f /etc/resolv.conf
 echo 'nameserver 127.0.0.1' >/etc/resolv.conf
 resolver
@@ -25,6 +26,7 @@ attack 'Link to a sensitive file created' ln -s /etc/shadow /root/link
 attack 'Program run from shared memory' /dev/shm/dropped argument
 attack 'Setuid bit set on a file' chmod u+s /root/backdoor
 attack 'Shell history removed' rm /root/.bash_history
+attack 'Kernel module loaded by unexpected program' busybox insmod /overlay.ko
 
 # Nothing listens at the address that the resolver returns.
 expect 'Named connection' host 'busybox nc named.test 80'
