@@ -169,6 +169,9 @@ test_falco() {
     skip "no rules and charts of Falco; run 'make compat-data'"
     return
   }
+
+  # `push_rules` adds arguments with which the agents of the other tests would not start.
+  local install_arguments=("${install_arguments[@]}")
   push_rules
   test_guide
   test_upgrade_of_falco
