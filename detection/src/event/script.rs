@@ -250,6 +250,23 @@ mod tests {
         php8.2      /bin/php    php -d a=b -f s              -             /dev/shm/d/s";
 
     #[test]
+    fn script_is_the_program_only_if_an_installed_interpreter_runs_it() {
+        for (executable, expected) in [
+            ("/usr/bin/python3.11", "/usr/bin/certbot"),
+            ("/bin/busybox", "/usr/bin/certbot"),
+            ("/tmp/python3", "/tmp/python3"),
+            ("/usr/bin/cat", "/usr/bin/cat"),
+        ] {
+            let process = Process {
+                exe_path: executable.into(),
+                script: Some("/usr/bin/certbot".into()),
+                ..Process::default()
+            };
+            assert_eq!(process.program(), expected);
+        }
+    }
+
+    #[test]
     fn script_is_found_in_each_form() {
         // `CASES` is a table, after an empty first line. A line has these words: the executable,
         // the path passed to exec, the command line, the file on standard input (`-` for none), and
