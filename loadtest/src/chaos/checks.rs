@@ -281,6 +281,7 @@ impl Evidence {
         let expected: BTreeSet<&str> = member.with_outcome("notified").collect();
         let received: BTreeSet<&str> = self
             .accepted()
+            .filter(|arrival| !self.is_minimal_summary(arrival))
             .filter_map(|arrival| arrival.alert_id.as_deref())
             .collect();
         // An alert legitimately has no notification only if its delivery is counted as failed.
@@ -290,6 +291,21 @@ impl Evidence {
             received.difference(&expected).count() as u64,
             "unexpected notifications".to_owned(),
         );
+    }
+
+    /// Returns whether an arrival is the minimal form of a summary, which the cluster tries when the
+    /// receiver fails. Its alert has a placeholder as ID, and its own ID is that of the summary
+    /// with all bits inverted.
+    fn is_minimal_summary(&self, arrival: &Arrival) -> bool {
+        let invert = |letter: char| {
+            let digit = letter.to_digit(16);
+            let inverted = digit.and_then(|digit| char::from_digit(15 - digit, 16));
+            inverted.unwrap_or(letter)
+        };
+        let whole_id: String = arrival.id.chars().map(invert).collect();
+
+        let mut summaries = self.arrivals.iter().filter(|it| it.alert_id.is_none());
+        summaries.any(|summary| summary.id == whole_id)
     }
 
     /// Checks that the summaries add up to the number of rate-limited alerts.
@@ -678,6 +694,26 @@ mod tests {
             evidence.observations.reads = 0
         });
         check("copied IDs", |evidence| evidence.copy.acked = 1);
+    }
+
+    #[test]
+    fn minimal_form_is_permitted_only_for_a_summary_that_was_sent() {
+        let add_minimal_form = |evidence: &mut Evidence| {
+            let minimal = Arrival {
+                id: "3ba8-2746".to_owned(),
+                alert_id: Some("0-0-1-0".to_owned()),
+                mode: ResponseMode::Failing,
+                ..evidence.arrivals[0].clone()
+            };
+            evidence.arrivals.push(minimal);
+        };
+        check("unexpected notifications", add_minimal_form);
+
+        let mut evidence = evidence();
+        let summary = &mut evidence.arrivals[1];
+        summary.id = "c457-d8b9".to_owned();
+        add_minimal_form(&mut evidence);
+        assert_eq!(evidence.findings(), []);
     }
 
     #[test]
