@@ -42,6 +42,10 @@ before it becomes interactive. Of 4 harmless tests of the event-generator, one r
 `make test-workloads` runs 21 kinds of ordinary work with real tools, such as Ansible, certbot, restic and PostgreSQL. None of them
 raises an error, and none raises a warning once [automation is declared](automation.md).
 
+Other software can still raise false alarms. These were not run, but the conditions of the rules suggest that they do: the state transfer
+of Galera, WAL-G behind `envdir`, kube-proxy with IPVS, `lxc-attach`, vsftpd in a container, EC2 Instance Connect, and SSSD with Kerberos.
+The description of each rule names the macro for such an exception.
+
 ## Techniques of ATT&CK
 
 The table lists the techniques of [MITRE ATT&CK](https://attack.mitre.org) that the default rules and *correlations* are tagged with. A
