@@ -280,9 +280,9 @@
     False positives: backups that another host fetches over SSH. Add them to allowed_archive_stream.
     What to do: check the address of the login, and treat the secrets in the directory as known to its owner.
   condition: >
-    program_started and proc.name in (tar, zip) and origin.kind = login and proc.stdout.type in (pipe, unix, ipv4, ipv6)
+    program_started and proc.name in (tar, cpio, zip) and origin.kind = login and proc.stdout.type in (pipe, unix, ipv4, ipv6)
     and ((proc.name = zip and proc.args regex '(-[^ ]+ )*- .*')
-         or (proc.name = tar and proc.args regex '(.* )?(-?[a-z]*c[a-z]*|--create)( .*)?' and not proc.args regex '(.* )?(-?[a-z]*f |--file[ =])[^-].*'))
+         or (proc.name in (tar, cpio) and proc.args regex '(.* )?(-?[a-z]*c[a-z]*|--create)( .*)?' and not proc.args regex '(.* )?(-?[a-z]*f |--file[ =])[^-].*'))
     and (proc.args regex '.* ((/|-C / )(etc|root|home)|/home/[^/ ]+|/etc/ssh|[^ ]*[.](ssh|aws|kube|gnupg)[^ ]*)/?( .*)?' or proc.cwd in (/etc/, /root/.ssh/))
     and not run_by_administration and not is_backup_or_audit
     and not allowed_archive_stream
@@ -293,6 +293,7 @@
     fires:
       - {evt.type: execve, proc.name: tar, proc.args: czf - /etc, origin.kind: login, proc.stdout.type: pipe}
       - {evt.type: execve, proc.name: zip, proc.args: '-r - /home/ann', origin.kind: login, proc.stdout.type: pipe}
+      - {evt.type: execve, proc.name: cpio, proc.args: '-oc', proc.cwd: /etc/, origin.kind: login, proc.stdout.type: pipe}
     quiet:
       - {evt.type: execve, proc.name: tar, proc.args: czf /srv/etc.tgz /etc, origin.kind: login, proc.stdout.type: pipe}
 
