@@ -296,6 +296,7 @@
     (proc.name in (interpreters) or proc.exepath glob '/usr/*bin/python*' or proc.exepath glob '/usr/*bin/perl*' or proc.exepath glob '/usr/*bin/ruby*' or proc.exepath glob '/usr/*bin/php*' or proc.exepath glob '/usr/*bin/node*'
      or proc.exepath startswith /usr/libexec/platform-python)
 
+# An interpreter whose program is an argument, as with `python3 -c`, `perl -e` or `php -r`.
 - macro: runs_code_of_its_arguments
   condition: (is_interpreter and proc.args regex '(-[^ ]+ )*-[a-zA-Z]*[cer] .*' and not proc.script exists)
 
@@ -363,6 +364,7 @@
   condition: (proc.pname in (web_servers) or proc.pname startswith php-fpm)
 
 # A web server is an ancestor, for example through a CGI program.
+# A child of a web server that is none of its workers. On Debian, the name of PHP-FPM ends with its version.
 - macro: is_helper_of_web_server
   condition: (run_by_web_server and not proc.name in (web_servers) and not (proc.name startswith php-fpm and is_genuine))
 

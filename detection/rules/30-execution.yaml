@@ -31,6 +31,10 @@
 - macro: allowed_web_server_shell
   condition: (never_true)
 
+# The function mail() of PHP starts this command. A sender may follow, but no other option or command.
+- macro: is_mail_command_of_php
+  condition: (proc.cmdline regex 'sh -c (-- )?/usr/sbin/sendmail -t -i( -f ?[-+.@A-Za-z0-9_]+)? ?')
+
 - rule: Shell started by a web server
   desc: >
     A web server, or a script or CGI program that it has started, ran a shell or a transfer tool. This is a typical sign
@@ -41,7 +45,7 @@
   condition: >
     program_started and (is_shell or proc.name = busybox or proc.name in (download_tools))
     and (run_by_web_server or (is_below_web_server and not (proc.script pmatch (system_program_directories, /etc) and not proc.script contains anyof (/htdocs/, /html/, /www/))))
-    and not proc.cmdline regex 'sh -c (-- )?/usr/sbin/sendmail -t -i( -f ?[-+.@A-Za-z0-9_]+)? ?'
+    and not is_mail_command_of_php
     and not allowed_web_server_shell
   output: Shell started by a web server | parent_command=%proc.pcmdline user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: WARNING
@@ -64,6 +68,7 @@
 
 # The archive and restore commands of PostgreSQL. COPY with PROGRAM can imitate them, so they must be unable to run anything else:
 # each is an installed script or a known tool with the name of a WAL file, without pipes, substitutions and most options.
+# /controller/manager is the tool of CloudNativePG.
 - macro: is_wal_command
   condition: >
     (proc.pname in (postgres, postmaster) and not proc.stdin.type = pipe
@@ -114,6 +119,10 @@
     ((proc.name in (inetd, xinetd, tcpserver) and is_genuine) or proc.aexepath in (/usr/sbin/inetd, /usr/sbin/xinetd, /usr/bin/tcpserver)
      or (origin.kind = service and origin.name contains @ and (proc.script pmatch (system_program_directories) or proc.name in (discovery_commands, offline_programs))))
 
+# The node of Munin answers each poll from a fork whose input and output are the connection.
+- macro: is_munin_node
+  condition: (origin.kind = service and origin.name = munin-node.service and user.uid = 0 and proc.program = /usr/sbin/munin-node)
+
 - rule: Standard streams redirected to a network connection
   desc: >
     Both the input and the output of a shell, an interpreter or a relay tool were replaced with a connection. This is
@@ -127,7 +136,7 @@
     and (is_shell or is_interpreter or proc.name in (relay_tools) or proc.exepath pmatch (scratch_directories) or in_container)
     and not (proc.name in (sshd, sshd-session, in.telnetd, rsync, git-daemon) and is_genuine)
     and not is_started_by_socket
-    and not (origin.kind = service and origin.name = munin-node.service and user.uid = 0 and proc.program = /usr/sbin/munin-node)
+    and not is_munin_node
     and not allowed_socket_on_standard_stream
   output: Standard streams redirected to a network connection | stream=%evt.rawres connection=%fd.name user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
   priority: CRITICAL
@@ -310,6 +319,10 @@
 - macro: allowed_scratch_program
   condition: (never_true)
 
+# With `become_user`, Ansible runs its modules from /var/tmp. An exploited service has no login as its origin.
+- macro: is_module_of_ansible
+  condition: (origin.kind = login and proc.aexepath = /usr/bin/sudo and proc.args contains /AnsiballZ_)
+
 - rule: Program run from a scratch directory by a service account
   desc: >
     The account of a service started a program from /tmp, /var/tmp or another directory that it can write to. Attackers
@@ -322,7 +335,7 @@
     and (proc.exepath pmatch (scratch_directories) or proc.script pmatch (scratch_directories)
          or (proc.script exists and proc.args startswith /tmp/)
          or (is_shell and proc.args regex '(.*(-[a-z]*c |[;&|(]) *)([.]|source) +"?(/var)?/tmp/.*'))
-    and not (origin.kind = login and proc.aexepath = /usr/bin/sudo and proc.args contains /AnsiballZ_)
+    and not is_module_of_ansible
     and not run_by_administration
     and not allowed_scratch_program
   output: Program run from a scratch directory by a service account | script=%proc.script user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]

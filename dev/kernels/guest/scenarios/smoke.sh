@@ -12,7 +12,7 @@ create_container "$linker" "/system.slice/docker-$linker.scope" ln -s /etc/shado
 cp /usr/bin/true /dev/shm/dropped
 cp /usr/bin/true /root/backdoor
 touch /root/.bash_history
-busybox rmmod overlay
+busybox rmmod overlay # An attack loads this module again.
 rm -f /etc/resolv.conf
 echo 'nameserver 127.0.0.1' >/etc/resolv.conf
 resolver
