@@ -96,6 +96,7 @@ fn critical_alerts_and_heartbeats_arrive_during_a_flood() {
     });
     heartbeat.unwrap_or_else(|error| panic!("{error}{}", agent.daemon().log_tail()));
     assert!(flood.is_running());
+    assert!(count("events_dropped") > 0, "the agent has kept up");
 
     // The delays are only printed.
     delays.sort_unstable();
@@ -128,6 +129,11 @@ fn start_agent(scratch: &Scratch, cluster: &Cluster, pki: &Pki) -> Agent {
     let change = |config: &mut Value| {
         config["rules"]["watch"] = true.into();
         config["outputs"] = json!({ "stdout": { "enabled": false } });
+
+        // Events are evaluated in their order, so a critical event waits for the content of the ring
+        // buffer and for 16 batches of the same size. With the default size, these are 100,000 events,
+        // for which an agent without optimization needs between ten seconds and over a minute.
+        config["capture"]["ring_buffer_size"] = "64KiB".into();
     };
     Agent::start_with(&scratch.join("agent"), &setup, change).unwrap()
 }
