@@ -35,6 +35,9 @@ pub use crate::example::Examples;
 /// that others can change them, but their rules are evaluated last.
 pub const BUILTIN_DIRECTORY: &str = "built-in/";
 
+/// What the names of the files of a rule bundle begin with on an agent.
+pub const BUNDLE_DIRECTORY: &str = "bundle/";
+
 /// The file of the default rules whose macros exist only for the rules of users.
 const COMMON_MACROS_FILE: &str = "05-common-macros.yaml";
 

@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use anyhow::{bail, ensure};
 use jiff::tz::TimeZone;
 use tiercel_detection::event::KindSet;
-use tiercel_detection::rule::{Code, FileReport, SigmaReport};
+use tiercel_detection::rule::{BUNDLE_DIRECTORY, Code, FileReport, SigmaReport};
 use tiercel_detection::{Engine, LoadReport, OutputContext, RuleFile};
 use tiercel_proto::v1::Bundle;
 use tracing::{info, warn};
@@ -135,7 +135,7 @@ impl RuleLoader {
             files = files::builtin_files(&self.config);
         }
         files.extend(bundle.files.iter().map(|file| RuleFile {
-            name: format!("bundle/{}", file.name),
+            name: format!("{BUNDLE_DIRECTORY}{}", file.name),
             text: file.text.clone(),
         }));
         let candidate = self.compile(files);

@@ -1,11 +1,12 @@
 //! Finds the rules that agents would lose with a new bundle, which replaces all rules of an agent.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use tiercel_alert::Text;
-use tiercel_detection::rule::BUILTIN_DIRECTORY;
+use tiercel_detection::rule::{BUILTIN_DIRECTORY, BUNDLE_DIRECTORY};
 use tiercel_state::{AgentState, Bundle, RuleBundles};
 
+use super::{content, stored_content};
 use crate::resources::fleet_rules::Fleet;
 use crate::{Api, ApiError};
 
@@ -47,18 +48,25 @@ impl Removals {
         let is_kept = |name: &str, file: &str| {
             kept.contains(name) || (keeps_builtin && file.starts_with(BUILTIN_DIRECTORY))
         };
+        let mut active_bundles = ActiveBundles::default();
         for set in Fleet::read(api).sets {
-            let agents = set.agents.iter();
-            let agents =
-                Vec::from_iter(agents.filter_map(|name| found.unknown_agents.take(&**name)));
-            let lost = set
-                .enabled_rules()
-                .filter(|(name, file)| !is_kept(name, file));
-            let lost = Vec::from_iter(lost.map(|(name, _)| name.to_owned()));
+            let lacking = set.enabled_rules();
+            let lacking = Vec::from_iter(lacking.filter(|(name, file)| !is_kept(name, file)));
 
-            if !lost.is_empty() && !agents.is_empty() {
-                found.rules.extend(lost);
-                found.agents.extend(agents);
+            for agent in &set.agents {
+                let Some(agent) = found.unknown_agents.take(&**agent) else {
+                    continue;
+                };
+
+                // The cluster learns that an agent has left a bundle some seconds before it learns
+                // the agent's new rules. The rules of that bundle are no loss.
+                for (name, file) in &lacking {
+                    if !file.starts_with(BUNDLE_DIRECTORY) || active_bundles.has(api, &agent, name)
+                    {
+                        found.rules.insert((*name).to_owned());
+                        found.agents.insert(agent.clone());
+                    }
+                }
             }
         }
         found
@@ -86,6 +94,29 @@ impl Removals {
             ));
         }
         Ok(warnings)
+    }
+}
+
+/// The names of the rules in the bundles that agents use, by version. The names are `None` if the
+/// bundle is no longer stored, or if this release cannot load it.
+#[derive(Debug, Default)]
+struct ActiveBundles(BTreeMap<u64, Option<BTreeSet<String>>>);
+
+impl ActiveBundles {
+    /// Returns whether the bundle that an agent uses now has a rule, or may have it.
+    fn has(&mut self, api: &Api, agent: &str, rule: &str) -> bool {
+        let mut version = 0;
+        api.view
+            .read(&mut |state| version = state.rule_bundles().report_of(agent).active);
+        if version == 0 {
+            return false;
+        }
+
+        let names = self.0.entry(version).or_insert_with(|| {
+            let bundle = stored_content(api, |bundles| bundles.get(version))?;
+            Some(content::check(&bundle).ok()?.rule_names)
+        });
+        names.as_ref().is_none_or(|names| names.contains(rule))
     }
 }
 
