@@ -42,8 +42,10 @@ inside tiercel-agent join --server aggregator-1.example.org:2802 --token "$token
 refused 'another cluster' inside tiercel-agent join --server aggregator-1.example.org:2802 \
   --token "${token%%:*}:b3RoZXI="
 expect inside sh -c 'tiercelctl agents list | grep -q connected'
-inside systemd-analyze security --threshold=30 tiercel-agent | tail -n 1 ||
-  fail 'the agent is exposed more than 3.0'
+# The agent's score includes 0.2 for CAP_NET_ADMIN, which it drops after its start, and 0.2 for
+# RestrictSUIDSGID, which would forbid openat2.
+inside systemd-analyze security --threshold=34 tiercel-agent | tail -n 1 ||
+  fail 'the agent is exposed more than 3.4'
 inside systemd-analyze security --threshold=20 tiercel-aggregator | tail -n 1 ||
   fail 'the aggregator is exposed more than 2.0'
 
