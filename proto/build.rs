@@ -8,7 +8,9 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         "tiercel/v1/bundle.proto",
         "tiercel/v1/exception.proto",
         "tiercel/v1/ingest.proto",
+        "tiercel/v1/journal.proto",
         "tiercel/v1/raft.proto",
+        "tiercel/v1/request.proto",
     ];
     let descriptors = protox::compile(files, ["proto"])?;
     // Ordered maps, so that equal messages are encoded to equal bytes on every node.

@@ -2,17 +2,19 @@
 //! compares it with theirs.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use tiercel_health::{LOSS_SHOWN, State};
-use tiercel_history::{Check, HistoryError, Members, Repair, Replica};
+use tiercel_history::{Check, History, HistoryError, Members, Repair, Replica};
 use tiercel_proto::error::Chain;
 use tiercel_raft::Cluster;
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
 const COMPONENT: &str = "history_replica";
+const ACTIVITY_COMPONENT: &str = "activity";
 
 /// Limit for copying, so that the disks and the network remain available for the log. A full
 /// history of the default size takes about a minute.
@@ -85,6 +87,44 @@ pub fn start(
         repair: Repair::Complete,
     };
     tokio::spawn(stop.run_until_cancelled_owned(keeper.run()));
+}
+
+/// Copies the activity that this node lacks from the other members, until `stop` is cancelled. Must be
+/// called inside a tokio runtime. Unlike alerts, activity is not compared with that of other members.
+pub fn keep_activity(cluster: Cluster, history: &Arc<History>, stop: CancellationToken) {
+    let replica = history.activity_replica(Peers(cluster.clone()));
+    let history = Arc::downgrade(history);
+
+    tokio::spawn(stop.run_until_cancelled_owned(async move {
+        loop {
+            let (problem, pause) = repair_activity(&replica).await;
+            let write_error = history.upgrade().and_then(|it| it.activity_write_error());
+            match write_error.or(problem) {
+                Some(reason) => {
+                    cluster
+                        .components()
+                        .set(ACTIVITY_COMPONENT, State::Degraded, &reason)
+                }
+                None => cluster.components().set(ACTIVITY_COMPONENT, State::Ok, ""),
+            }
+            tokio::time::sleep(pause).await;
+        }
+    }));
+}
+
+/// Makes one attempt to fill a gap. Returns what is wrong, and the pause before the next attempt.
+async fn repair_activity(replica: &Replica<Peers>) -> (Option<String>, Duration) {
+    let lacks = "it lacks activity of incidents";
+    match replica.repair().await {
+        Ok(Repair::Copied { bytes, .. }) => (
+            Some(format!("{lacks}, and copies it from other members")),
+            Duration::from_secs_f64(bytes as f64 / COPIED_BYTES_PER_SECOND),
+        ),
+        Ok(Repair::Waiting { reason, .. }) => (Some(format!("{lacks}; {reason}")), RETRY_PAUSE),
+        // Nobody can repair a loss. The pages of the incidents of that period mention it.
+        Ok(Repair::Complete | Repair::Lost { .. }) => (None, IDLE_PAUSE),
+        Err(error) => (Some(Chain(&error).to_string()), RETRY_PAUSE),
+    }
 }
 
 struct Keeper<M> {

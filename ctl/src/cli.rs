@@ -5,8 +5,8 @@ use tiercel_cli::Generate;
 
 use crate::client::{Client, Connection};
 use crate::commands::{
-    agents, alerts, cluster, config, findings, incidents, login, notifications, receivers,
-    revocations, routes, rules, silences, users,
+    activity, agents, alerts, cluster, config, findings, incidents, login, notifications,
+    receivers, revocations, routes, rules, silences, users,
 };
 use crate::output::{Format, Output};
 
@@ -19,6 +19,7 @@ Examples:
   tiercelctl -o json alerts list --text /etc/shadow | jq .output_fields
   tiercelctl incidents queue
   tiercelctl incidents resolve 7pSo2b9TNg1cedavCe7z-7-1-42 --classification benign --silence 30days
+  tiercelctl activity search evil.example
   tiercelctl silence add 'rule = Read sensitive file' 'proc.name = backup' --duration 2h --comment 'nightly backup'
   tiercelctl route test 7pSo2b9TNg1cedavCe7z-7-1-42
   tiercelctl agents list --state offline
@@ -51,6 +52,9 @@ pub(crate) struct Cli {
 
 #[derive(Debug, Subcommand)]
 enum Command {
+    /// Search what processes did on all nodes.
+    #[command(subcommand)]
+    Activity(activity::ActivityCommand),
     /// List, show, add, remove and revoke agents.
     #[command(subcommand, alias = "agent")]
     Agents(agents::AgentsCommand),
@@ -112,6 +116,7 @@ impl Cli {
         let client = || Client::new(connection);
         let output = &mut Output::new(self.output);
         match &self.command {
+            Command::Activity(command) => activity::run(&client()?, command, output).await,
             Command::Agents(command) => agents::run(&client()?, command, output).await,
             Command::Alerts(command) => alerts::run(&client()?, command, output).await,
             Command::Clients(revocations::ClientsCommand::Revoke(arguments)) => {

@@ -41,6 +41,14 @@ hashes:
 indicators:
   files: [/etc/tiercel/indicators.d]
 
+# The record of commands, connections, domains and written files, see docs/journal.md.
+journal:
+  enabled: true                     # it is only kept with aggregators or a json_file
+  max_size: 128MiB
+  max_age: 7d
+  # directory: /var/lib/tiercel/spool/journal
+  # json_file: /var/log/tiercel/journal.jsonl   # also write each entry as a line of JSON, for a SIEM
+
 # Image, name, labels, mounts and pod of containers. A socket that does not exist is no error.
 containers:
   metadata_timeout: 500ms           # how long the first events of a container may wait for its metadata; 0s: no wait

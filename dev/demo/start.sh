@@ -124,6 +124,8 @@ is_notified_once() {
 expect() { wait_until 20 "$@" || fail "expected $* within 20 s; logs: $demo/log"; }
 
 trigger_alert() {
+  # No rule matches the first commands. The incident shows them all the same.
+  [ -z "$scope" ] || monitored 'id >/dev/null; uname -r >/dev/null; true'
   [ -z "$scope" ] || read_shadow
   expect has_outcomes notified
   expect is_notified_once
@@ -155,8 +157,8 @@ trigger_correlation() {
   directory=$(mktemp -d /tmp/tiercel-demo.XXXXXX)
   serve_script &
   monitored "cd $directory; curl -sf --noproxy '*' --retry 5 --retry-connrefused -o a http://127.0.0.1:$download_port/; mv a b; sh b; true"
-  rm -r "$directory"
   expect downloads
+  rm -r "$directory"
   say "A script that was downloaded, renamed and run triggered the correlation \"Downloaded file run\":"
   downloads | jq -r '"  " + .output_fields["correlation.steps"][]'
 }
@@ -164,10 +166,19 @@ trigger_correlation() {
 # Prints the ID of the incident with the first alert.
 incident() { api "/api/v1/incidents?text=/etc/shadow" | jq -er 'first(.incidents[]).id'; }
 
+# Succeeds if an incident has a command without an alert, and the hash of the downloaded script.
+has_activity() { # has_activity ID
+  api "/api/v1/incidents/$1" | jq -e '.activity
+    | any(.commands[]; .command == "uname -r" and .findings == [])
+      and any(.commands[]; .command == "sh b" and .program != "")
+      and any(.indicators[]; .kind == "hash" and (.routine | not))'
+}
+
 show_incident() {
   local link id
   expect incident
   id=$(incident)
+  [ -z "$scope" ] || expect has_activity "$id"
   link=$(grep -om 1 'https://[^ "]*login#link=[^ "]*' "$demo/log/aggregator.log") ||
     fail "no link in $demo/log/aggregator.log"
   cat >"$demo/env" <<SH

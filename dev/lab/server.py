@@ -22,7 +22,7 @@ class Handler(BaseHTTPRequestHandler):
         self.respond(200, PROGRAM.read_bytes())
 
     def do_POST(self):
-        text = self.rfile.read(int(self.headers["Content-Length"])).decode()
+        text = self.rfile.read(int(self.headers["Content-Length"])).decode(errors="replace")
         try:
             body = json.loads(text)
         except ValueError:

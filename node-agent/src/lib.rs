@@ -13,6 +13,9 @@
 //! 4. [`outputs`] writes the alerts locally. [`uplink`] stores them in a spool on disk and sends
 //!    them until the cluster has acked them.
 //!
+//! [`journal`] records what processes did, and sends the part that belongs to an incident.
+//! [`requests`] answers the cluster's questions about the journal and the running processes.
+//!
 //! Around this pipeline, [`config`] validates `agent.yaml`, [`rules`] and [`indicators`] load and
 //! reload what events are tested against, [`self_protection`] reports attacks on the agent, and
 //! [`status`] serves health and metrics.
@@ -33,12 +36,14 @@ pub mod host_files;
 pub mod indicators;
 pub mod input;
 pub mod internal_alert;
+pub mod journal;
 pub mod kubernetes_audit;
 mod memory;
 pub mod metrics;
 pub mod outputs;
 pub mod recording;
 pub mod replay;
+pub mod requests;
 pub mod rules;
 pub mod scap;
 pub mod seccomp;

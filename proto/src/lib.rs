@@ -6,13 +6,15 @@
 //! [`v1`] and [`falco`] are generated from the `.proto` files, which document the messages. Start
 //! with [`envelope`], which explains how an [`AlertId`] makes each alert count exactly once.
 //! [`convert`] turns messages into alerts and back, and [`view`] reads them without copying.
-//! [`bundle`] signs rules, and [`error`] has the codes of all failures on the wire.
+//! [`bundle`] signs rules, [`journal`] explains the entries of an agent's journal, and [`error`] has
+//! the codes of all failures on the wire.
 
 pub mod bundle;
 pub mod convert;
 pub mod envelope;
 pub mod error;
 pub mod exception;
+pub mod journal;
 mod truncate;
 pub mod view;
 

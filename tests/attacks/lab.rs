@@ -357,3 +357,92 @@ fn intruder_who_raises_only_warnings_has_a_row_and_a_page_beside_the_administrat
     assert_eq!(names(&open_rows(&lab)), [login]);
     assert_eq!(count_pages(&lab), pages_before + 1);
 }
+
+#[test]
+fn long_intrusion_is_complete_after_its_agent_and_its_journal_are_gone() {
+    let Some(lab) = start_or_skip("the long intrusion in the lab") else {
+        return;
+    };
+    let alerts = lab.play("long-intrusion").unwrap();
+    check_origins(&alerts, &[format!("app-1 | login | deploy | {}", Lab::C)]);
+    let path = format!("/api/v1/incidents/{}", text(&alerts[0]["incident"]));
+
+    // The scenario has one command in each line. A command line has neither the redirections nor the
+    // password.
+    let scenario = include_str!("../../dev/lab/scenarios/long-intrusion.sh");
+    let typed = scenario.split("COMMANDS\n").nth(1).unwrap().lines();
+    let expected = Vec::from_iter(typed.map(|line| {
+        let command = line.split(" <").next().unwrap();
+        command
+            .replace("$download_server", "203.0.113.80")
+            .replace("planted-7Hq2", "***")
+    }));
+    let has_last = || {
+        lab.get(&path)
+            .ok()
+            .filter(|it| it.to_string().contains(r#""command":"date""#))
+    };
+    let activity = wait_for("the last command", LIMIT, has_last).unwrap()["activity"].take();
+
+    let running = lab.get(&format!("{path}/processes")).unwrap();
+    let implant = &running["processes"][0];
+    assert_eq!(
+        (text(&implant["command"]), &implant["alerted"]),
+        ("fontd 600", &json!(true))
+    );
+    assert!(text(&implant["sockets"][0]).ends_with("->203.0.113.80:80"));
+
+    let cleanup = items(&activity["cleanup"])
+        .iter()
+        .map(|it| text(&it["path"]));
+    assert_eq!(
+        Vec::from_iter(cleanup),
+        [
+            "/home/deploy/.ssh/authorized_keys",
+            "/var/spool/cron/crontabs/deploy",
+            "/tmp/fontd",
+            "/home/deploy/.ssh/id_ed25519",
+            "/etc/shadow"
+        ]
+    );
+
+    // A program that has exited is found by its path, which the unit of the agent must permit.
+    assert!(
+        activity["indicators"]
+            .to_string()
+            .contains("/usr/bin/uname")
+    );
+
+    let hash = &activity["indicators"][0];
+    assert_eq!(hash["source"], "/tmp/fontd");
+    let found = lab
+        .post("/api/v1/activity/search", &json!({"text": hash["value"]}))
+        .unwrap();
+    assert_eq!(found["searched"][1]["limits"], json!([]));
+    assert!(
+        text(&found["summary"]).starts_with("on 2 hosts; 3 of 3 searched"),
+        "{found}"
+    );
+    assert_eq!(
+        found["matches"][1]["activity"],
+        "report-helper 1 → /usr/local/bin/report-helper"
+    );
+
+    let erase = "systemctl kill --signal=KILL tiercel-agent; systemctl stop tiercel-agent
+                 rm -r /var/lib/tiercel/spool/journal";
+    lab.run(&["on", "app-1", "sh", "-ec", erase]).unwrap();
+
+    let commands = lab.get(&path).unwrap()["activity"]["commands"].take();
+    let mut shown = items(&commands).iter();
+    for command in &expected {
+        assert!(
+            shown.any(|it| it["command"] == *command),
+            "{command}: {commands:#}"
+        );
+    }
+    let alerting = items(&commands)
+        .iter()
+        .filter(|it| it["findings"] != json!([]));
+    assert_eq!(expected.len(), 30);
+    assert!(alerting.count() <= 8, "{commands:#}");
+}

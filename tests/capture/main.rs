@@ -4,5 +4,6 @@ mod containers;
 mod counted_load;
 mod falco_alerts;
 mod incidents;
+mod journal;
 mod process_tree;
 mod redaction;

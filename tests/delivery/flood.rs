@@ -133,7 +133,7 @@ fn start_agent(scratch: &Scratch, cluster: &Cluster, pki: &Pki) -> Agent {
         // Events are evaluated in their order, so a critical event waits for the content of the ring
         // buffer and for 16 batches of the same size. With the default size, these are 100,000 events,
         // for which an agent without optimization needs between ten seconds and over a minute.
-        config["capture"]["ring_buffer_size"] = "64KiB".into();
+        config["capture"]["ring_buffer_size"] = "32KiB".into();
     };
     Agent::start_with(&scratch.join("agent"), &setup, change).unwrap()
 }

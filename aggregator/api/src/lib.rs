@@ -49,6 +49,7 @@ use server::assets::add_security_headers;
 pub use auth::{Authenticator, FirstUser, Token, TokenError, add_first_user};
 pub use error::ApiError;
 pub use node::agent_ca::{AgentCa, IssueError, IssueTimes};
+pub use node::agents::AskAgents;
 pub use node::cluster::{ClusterView, ReplicatedCounters, StoreAlerts};
 pub use node::inputs::{InputStats, Rejection, RejectionReason};
 pub use node::kubernetes::Kubernetes;
@@ -64,6 +65,8 @@ pub struct Api {
     pub view: Arc<dyn ClusterView>,
     /// Operations on the cluster.
     pub operations: Arc<dyn Operations>,
+    /// Requests to agents.
+    pub agents: Arc<dyn AskAgents>,
     pub history: Arc<History>,
     /// Where alerts are searched: the history of this node, or a database.
     pub backend: Arc<dyn Backend>,

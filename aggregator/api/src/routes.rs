@@ -10,7 +10,8 @@ use serde_json::{Map, Value};
 
 use crate::auth::Permission::{
     Acknowledge, AddAlerts, Backup, FinalizeUpgrade, ManageAgents, ManageConfig, ManageMembers,
-    ManageNotifications, ManageOwnAccount, ManageRules, ManageUsers, Public, Read, Silence,
+    ManageNotifications, ManageOwnAccount, ManageRules, ManageUsers, Public, Read, SearchActivity,
+    Silence,
 };
 use crate::compat::{events, pagerduty, silences};
 use crate::server::assets::{self, no_route};
@@ -18,9 +19,9 @@ use crate::server::endpoint::{Endpoint, route};
 use crate::server::extract::Json;
 use crate::server::{openapi, readiness};
 use crate::v1::{
-    action_links, agent_tokens, agents, alerts, audit, bundles, cluster, conditions, config,
-    exceptions, explain, export, findings, incidents, notes, notifications, processes, queue,
-    receivers, revocations, rules, search, session, sso, status, stream, users, views,
+    action_links, activity, agent_tokens, agents, alerts, audit, bundles, cluster, conditions,
+    config, exceptions, explain, export, findings, incidents, notes, notifications, processes,
+    queue, receivers, revocations, rules, search, session, sso, status, stream, users, views,
 };
 use crate::{Api, ApiError, auth};
 
@@ -146,6 +147,20 @@ fn incidents() -> Vec<Endpoint> {
             "List incident artifacts",
             Read,
             incidents::list_artifacts,
+        ),
+        route(
+            GET,
+            "/incidents/{id}/processes",
+            "List running processes",
+            Read,
+            incidents::list_processes,
+        ),
+        route(
+            POST,
+            "/activity/search",
+            "Search activity",
+            SearchActivity,
+            activity::search,
         ),
         route(
             GET,

@@ -203,6 +203,19 @@ impl Operations for FakeCluster {
     }
 }
 
+/// No agent is connected. The tests of the aggregator ask agents over real connections.
+impl crate::AskAgents for FakeCluster {
+    fn ask(
+        &self,
+        _: Vec<String>,
+        _: tiercel_proto::v1::agent_request::Kind,
+        _: std::time::Duration,
+    ) -> BoxFuture<'_, std::collections::BTreeMap<String, tiercel_proto::v1::agent_response::Kind>>
+    {
+        Box::pin(std::future::ready(Default::default()))
+    }
+}
+
 impl StoreAlerts for FakeCluster {
     fn store(&self, alerts: Vec<StoredAlert>) -> BoxFuture<'_, Result<(), ProposeError>> {
         Box::pin(async move {

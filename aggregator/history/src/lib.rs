@@ -4,6 +4,8 @@
 //! Each member builds its history from the Raft log, in files of its own. It knows which alerts it
 //! lacks, reports such *gaps* with the results of searches, and copies them from the other members.
 //!
+//! The *activity* of incidents is stored in the same way, in a second set of files.
+//!
 //! # Main types
 //!
 //! - [`History`] is the handle of a node. The state machine gives it accepted alerts, and a
@@ -58,7 +60,7 @@ pub use record::{Cursor, HistoryAlert, ParseCursorError, Position};
 pub use replica::{ArchivePage, Check, Lookup, Members, Repair, Replica};
 pub use retention::Retention;
 pub use series::{OTHER, SeriesCount, SeriesLabels};
-pub use store::{DIRECTORY, HistoryStats, Totals};
+pub use store::{ACTIVITY_DIRECTORY, DIRECTORY, HistoryStats, Totals};
 pub use writer::Writer;
 
 use bytes::Bytes;
@@ -68,7 +70,7 @@ use lock::lock;
 use queue::{CONGESTED_BYTES, QUEUED_BYTES_MAX};
 use record::{Row, Span};
 use segment::Segments;
-use store::Store;
+use store::{Content, Store};
 
 /// Blocks that a backup copies between two reports of its progress.
 const COPIED_BLOCKS_MAX: usize = 1_000;
@@ -85,7 +87,9 @@ pub struct Contents {
 #[derive(Debug)]
 pub struct History {
     store: Arc<Store>,
-    writer: Mutex<Option<JoinHandle<()>>>,
+    activity: Arc<Store>,
+    /// The threads that write these two stores.
+    writers: Mutex<Vec<JoinHandle<()>>>,
 }
 
 impl History {
@@ -94,15 +98,25 @@ impl History {
     /// Fails if the files cannot be opened, are in use by another process, or have another format.
     pub fn open(data_dir: &Path, retention: Retention) -> Result<Self, HistoryError> {
         let (history, writer) = Self::open_idle(data_dir, retention)?;
-        let thread = std::thread::Builder::new()
-            .name("history-writer".to_owned())
-            .spawn(move || writer.run());
-        *lock(&history.writer) =
-            Some(thread.map_err(|source| HistoryError::StartWriter { source })?);
+        let activity_writer = Writer {
+            store: Arc::clone(&history.activity),
+            logged_at: None,
+        };
+
+        for (name, writer) in [
+            ("history-writer", writer),
+            ("activity-writer", activity_writer),
+        ] {
+            let thread = std::thread::Builder::new().name(name.to_owned());
+            let thread = thread.spawn(move || writer.run());
+            lock(&history.writers)
+                .push(thread.map_err(|source| HistoryError::StartWriter { source })?);
+        }
         Ok(history)
     }
 
-    /// Opens the history without a writer thread. The test calls [`Writer::catch_up`].
+    /// Opens the history without a writer thread. The test calls [`Writer::catch_up`], which writes
+    /// only the alerts.
     pub fn open_idle(
         data_dir: &Path,
         retention: Retention,
@@ -115,7 +129,8 @@ impl History {
         Ok((
             Self {
                 store,
-                writer: Mutex::default(),
+                activity: Arc::new(Store::open_for(Content::Activity, data_dir, retention)?),
+                writers: Mutex::default(),
             },
             writer,
         ))
@@ -131,12 +146,14 @@ impl History {
         retention: Retention,
         now: UnixMillis,
     ) -> Result<(), HistoryError> {
-        let segments = Store::open(data_dir, retention)?.segments;
-        if segments.set_aside_after(now)? {
-            // The file with the metric series stores the position of the last counted alert, which
-            // would be in the future too.
-            let series = data_dir.join(DIRECTORY).join(series::FILE_NAME);
-            drop(std::fs::remove_file(series));
+        for content in Content::ALL {
+            if content.open(data_dir, retention)?.set_aside_after(now)? {
+                // The file with the metric series stores the position of the last counted alert, which
+                // would be in the future too.
+                drop(std::fs::remove_file(
+                    content.directory(data_dir).join(series::FILE_NAME),
+                ));
+            }
         }
         Ok(())
     }
@@ -148,10 +165,13 @@ impl History {
         retention: Retention,
         now: UnixMillis,
     ) -> Result<(), HistoryError> {
-        let directory = data_dir.join(DIRECTORY);
-        if Segments::open(&directory, retention)?.set_clock_back(now)? {
-            // The file with the metric series stores the position of the last counted alert.
-            drop(std::fs::remove_file(directory.join(series::FILE_NAME)));
+        for content in Content::ALL {
+            if content.open(data_dir, retention)?.set_clock_back(now)? {
+                // The file with the metric series stores the position of the last counted alert.
+                drop(std::fs::remove_file(
+                    content.directory(data_dir).join(series::FILE_NAME),
+                ));
+            }
         }
         Ok(())
     }
@@ -160,11 +180,13 @@ impl History {
     /// wrong one would delete all alerts. Until the first call, no alert is too old.
     pub fn set_time(&self, now: UnixMillis) {
         *lock(&self.store.time) = now;
+        *lock(&self.activity.time) = now;
     }
 
     /// Makes `directory` a copy of the history: adds the alerts that are missing or damaged there,
     /// and applies the retention. Files are replaced and never changed, so they may be hard links
-    /// into an earlier backup. Calls `progress` every few hundred megabytes.
+    /// into an earlier backup. Calls `progress` every few hundred megabytes. The activity
+    /// goes into the subdirectory [`ACTIVITY_DIRECTORY`], and the result does not count it.
     pub fn back_up(&self, directory: &Path, progress: impl Fn()) -> Result<Contents, HistoryError> {
         let latest = self.store.queue.latest();
         // If the writer is stalled, the result reports the queued alerts as missing.
@@ -172,7 +194,14 @@ impl History {
 
         let target = Segments::open(directory, self.store.segments.retention)?;
         let now = self.store.time();
-        copy(&self.store.blocks(), latest, &target, now, progress)
+        let contents = copy(&self.store.blocks(), latest, &target, now, &progress)?;
+
+        let activity = self.activity.blocks();
+        if activity.iter().any(|block| block.summary.rows > 0) {
+            let target = Content::Activity.open(directory, self.store.segments.retention)?;
+            copy(&activity, ArchiveCursor::default(), &target, now, &progress)?;
+        }
+        Ok(contents)
     }
 
     /// Adds the alerts of the backup in `directory` to the history in `data_dir`. `latest` is the
@@ -188,7 +217,14 @@ impl History {
         let backed_up_at = blocks.last().map(|last| last.span().through.received_at);
         let now = latest.received_at.min(backed_up_at.unwrap_or_default());
 
-        let target = Segments::open(&data_dir.join(DIRECTORY), retention)?;
+        // Opening a directory creates it, and a backup is never changed.
+        if Content::Activity.directory(directory).is_dir() {
+            let activity = Content::Activity.open(directory, retention)?.blocks();
+            let target = Content::Activity.open(data_dir, retention)?;
+            copy(&activity, ArchiveCursor::default(), &target, now, || {})?;
+        }
+
+        let target = Content::Alerts.open(data_dir, retention)?;
         copy(&blocks, latest, &target, now, || {})
     }
 
@@ -201,7 +237,7 @@ impl History {
     ) -> Result<usize, HistoryError> {
         let oldest_kept = retention.oldest_kept(now);
         let mut count = 0;
-        for block in Segments::open(&data_dir.join(DIRECTORY), retention)?.blocks() {
+        for block in Content::Alerts.open(data_dir, retention)?.blocks() {
             let cursors = block.read(|reader| reader.cursors())?.unwrap_or_default();
             count += cursors.partition_point(|cursor| cursor.received_at < oldest_kept);
         }
@@ -226,10 +262,38 @@ impl History {
         }
     }
 
+    /// Returns the activity of incidents, for searches. Each of its "alerts" is one message of an agent;
+    /// see [`tiercel_proto::journal`].
+    pub fn activity(&self) -> Arc<dyn Backend> {
+        self.activity.clone()
+    }
+
+    /// Returns whether the retention may have removed activity in the period of a query.
+    pub fn has_removed_activity(&self, query: &Query) -> bool {
+        self.activity.blocks().iter().any(|block| {
+            let Span { after, through } = block.span();
+            let is_outside = query.is_before(through.into()) || query.is_after(after.into());
+            !is_outside && block.summary.rows < block.span().alerts()
+        })
+    }
+
+    pub fn activity_replica<M>(&self, members: M) -> Replica<M> {
+        Replica {
+            store: Arc::clone(&self.activity),
+            members,
+        }
+    }
+
+    /// Returns why the activity cannot be written, until it can be again.
+    pub fn activity_write_error(&self) -> Option<String> {
+        let (_, write_error) = self.activity.queue.status();
+        write_error
+    }
+
     /// Responds to the [`Replica`] of another member. Reads from disk, so call it where blocking is
     /// permitted.
     pub fn respond(&self, request: &[u8]) -> Result<Bytes, String> {
-        replica::respond(&self.store, request)
+        replica::respond(&[&self.store, &self.activity], request)
     }
 
     /// Position of the newest alert.
@@ -257,20 +321,32 @@ impl History {
     /// Writes all queued alerts and stops the writer thread. Later alerts are dropped.
     pub fn close(&self) {
         self.store.queue.close();
-        let writer = lock(&self.writer).take();
-        if writer.is_some_and(|thread| thread.join().is_err()) {
-            tracing::error!("history writer thread panicked");
+        self.activity.queue.close();
+        for writer in std::mem::take(&mut *lock(&self.writers)) {
+            if writer.join().is_err() {
+                tracing::error!("history writer thread panicked");
+            }
         }
     }
 }
 
 impl AlertSink for History {
     fn record(&self, log_index: u64, records: Vec<Record>) {
-        self.store.queue.push(
-            (0..)
-                .zip(records)
-                .map(|(offset, record)| Row::new(log_index, offset, record)),
-        );
+        self.store.queue.push(rows(log_index, records));
+    }
+
+    /// The state machine never waits for activity. What has no room is a gap, which other members fill.
+    fn record_activity(&self, log_index: u64, records: Vec<Record>) {
+        let queue = &self.activity.queue;
+        if !queue.exceeds(QUEUED_BYTES_MAX) {
+            queue.push(rows(log_index, records));
+        } else if let Some(last) = rows(log_index, records).last() {
+            queue.skip_to(last.cursor);
+        }
+    }
+
+    fn skip_activity_to(&self, latest: ArchiveCursor) {
+        self.activity.queue.skip_to(latest);
     }
 
     fn skip_to(&self, latest: ArchiveCursor) {
@@ -285,6 +361,12 @@ impl AlertSink for History {
     /// that a restart still finds them in the log. Once the queue drops alerts, the snapshot may
     /// proceed, because the log would otherwise grow forever.
     fn flush(&self) -> bool {
+        // No snapshot waits for activity that cannot be written.
+        let has_writers = !lock(&self.writers).is_empty();
+        if has_writers {
+            self.activity.queue.flush();
+        }
+
         if self.store.queue.flush() {
             return true;
         }
@@ -310,6 +392,11 @@ impl Drop for History {
     fn drop(&mut self) {
         self.close();
     }
+}
+
+fn rows(log_index: u64, records: Vec<Record>) -> impl Iterator<Item = Row> {
+    let numbered = (0..).zip(records);
+    numbered.map(move |(offset, record)| Row::new(log_index, offset, record))
 }
 
 /// Copies blocks into other segments, and applies the retention at the time `now`. The result reports

@@ -17,7 +17,7 @@ use tiercel_state::{ArchiveAlert, ArchiveCursor};
 
 use crate::block::Block;
 use crate::record::{HistoryAlert, Span};
-use crate::store::Store;
+use crate::store::{Content, Store};
 use crate::{Backend as _, Filter, HistoryError};
 
 /// Limit for a response with more than one block.
@@ -348,7 +348,8 @@ impl<M: Members> Replica<M> {
     }
 
     async fn ask<T: DeserializeOwned>(&self, node: u64, request: Request) -> Result<T, String> {
-        let request = postcard::to_stdvec(&request).expect("numbers can be encoded");
+        let request =
+            postcard::to_stdvec(&(self.store.content, request)).expect("numbers can be encoded");
         let response = self.members.ask(node, request.into()).await;
         let decoded = response
             .and_then(|bytes| postcard::from_bytes(&bytes).map_err(|error| error.to_string()));
@@ -535,9 +536,12 @@ fn digest(blocks: &[&Block], span: Span) -> Result<Option<Digest>, HistoryError>
 }
 
 /// Responds to the request of another member.
-pub(crate) fn respond(store: &Store, request: &[u8]) -> Result<Bytes, String> {
-    let request = postcard::from_bytes(request)
+pub(crate) fn respond(stores: &[&Store], request: &[u8]) -> Result<Bytes, String> {
+    let (content, request): (Content, Request) = postcard::from_bytes(request)
         .map_err(|error| format!("failed to decode request: {error}"))?;
+    let store = stores.iter().find(|store| store.content == content);
+    let store = store.ok_or("it does not store this content")?;
+
     let mut blocks = store.blocks();
     let head = blocks
         .last()

@@ -3,10 +3,11 @@
 //! The newest alerts need no file, because the Raft log has them until the next snapshot. A
 //! snapshot waits until they are in a segment.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 use std::time::Instant;
 
+use serde::{Deserialize, Serialize};
 use tiercel_state::{ArchiveCursor, Sender, UnixMillis};
 use tokio::sync::Semaphore;
 
@@ -21,6 +22,50 @@ use crate::{HistoryError, Retention, lock};
 
 /// Name of the directory in `data_dir`.
 pub const DIRECTORY: &str = "history";
+
+/// Name of the directory with the activity of incidents, in `data_dir` and in a backup.
+pub const ACTIVITY_DIRECTORY: &str = "activity";
+
+/// The activity may take this fraction of `retention_size`, in addition to the alerts.
+const ACTIVITY_PARTS: u64 = 8;
+
+/// What a store holds. Activity has the form of alerts, so both need the same code. It has a store of
+/// its own, so that no search, archive or metric sees it, and so that it evicts no alert.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Content {
+    Alerts,
+    Activity,
+}
+
+impl Content {
+    pub(crate) const ALL: [Self; 2] = [Self::Alerts, Self::Activity];
+
+    pub(crate) fn directory(self, data_dir: &Path) -> PathBuf {
+        data_dir.join(match self {
+            Self::Alerts => DIRECTORY,
+            Self::Activity => ACTIVITY_DIRECTORY,
+        })
+    }
+
+    /// Returns the limits for this content. `configured` are those of the history.
+    pub(crate) fn retention(self, configured: Retention) -> Retention {
+        match self {
+            Self::Alerts => configured,
+            Self::Activity => Retention {
+                bytes_max: configured.bytes_max / ACTIVITY_PARTS,
+                ..configured
+            },
+        }
+    }
+
+    pub(crate) fn open(
+        self,
+        data_dir: &Path,
+        configured: Retention,
+    ) -> Result<Segments, HistoryError> {
+        Segments::open(&self.directory(data_dir), self.retention(configured))
+    }
+}
 
 /// Statistics of the history and its writer.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -65,6 +110,7 @@ pub struct Totals {
 /// What the writer, the searches and the replica share.
 #[derive(Debug)]
 pub(crate) struct Store {
+    pub(crate) content: Content,
     pub(crate) segments: Segments,
     /// The alerts that are in no segment yet.
     recent: Mutex<BlockWriter>,
@@ -81,14 +127,23 @@ pub(crate) struct Store {
 
 impl Store {
     pub(crate) fn open(data_dir: &Path, retention: Retention) -> Result<Self, HistoryError> {
-        let segments = Segments::open(&data_dir.join(DIRECTORY), retention)?;
+        Self::open_for(Content::Alerts, data_dir, retention)
+    }
+
+    pub(crate) fn open_for(
+        content: Content,
+        data_dir: &Path,
+        retention: Retention,
+    ) -> Result<Self, HistoryError> {
+        let segments = content.open(data_dir, retention)?;
         let head = segments
             .list()
             .last()
             .map(|segment| segment.span.through)
             .unwrap_or_default();
         let store = Self {
-            recent: Mutex::new(BlockWriter::new(head, retention.block_bytes())),
+            content,
+            recent: Mutex::new(BlockWriter::new(head, segments.retention.block_bytes())),
             queue: Queue::new(head, Arc::clone(&segments.progress_at)),
             series: Mutex::new(SeriesTable::read(
                 &segments.directory.join(series::FILE_NAME),

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures::future::BoxFuture;
 use openraft::raft::AppendEntriesRequest;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -26,7 +27,7 @@ use crate::protocol::join_token::JoinRequest;
 use crate::protocol::operation::{OperateRequest, Operation};
 use crate::protocol::peer_info::PeerInfoRequest;
 use crate::protocol::proposal::ProposalForwarding;
-use crate::protocol::types::{NodeId, Raft, Snapshot, TypeConfig};
+use crate::protocol::types::{Member, NodeId, Raft, Snapshot, TypeConfig};
 use crate::protocol::wire::{MESSAGE_BYTES_MAX, SnapshotHeader, decode, encode};
 
 const LIMITS: Limits = Limits {
@@ -46,29 +47,49 @@ const LIMITS: Limits = Limits {
 /// The function with which a member responds to [`Cluster::read_history`]. It may block.
 pub type ReadHistory = Arc<dyn Fn(&[u8]) -> Result<Bytes, String> + Send + Sync>;
 
+/// How a member responds to [`Cluster::ask_agents`].
+pub trait PassToAgents: Send + Sync + 'static {
+    /// Passes an encoded [`v1::AskAgents`] to the agents of this member, and returns an encoded
+    /// [`v1::AgentResponses`].
+    fn pass(&self, request: Bytes) -> BoxFuture<'_, Result<Bytes, String>>;
+}
+
 impl Cluster {
     /// Sends a request to the history of another member. Fails at once if the member has not
     /// responded to the last probe.
     pub async fn read_history(&self, node: NodeId, request: Bytes) -> Result<Bytes, String> {
-        let member = self
-            .status()
-            .members
-            .into_iter()
-            .find(|member| member.node == node)
-            .ok_or("it is no member")?
-            .member;
+        let member = self.responding_member(node)?;
+        let answer = self.inner.peers.read_history(node, &member, request).await;
+        answer.map_err(|error| error.to_string())?
+    }
 
+    /// Sends a request to the agents of another member; see [`PassToAgents::pass`].
+    pub async fn ask_agents(
+        &self,
+        node: NodeId,
+        request: Bytes,
+        timeout: Duration,
+    ) -> Result<Bytes, String> {
+        let member = self.member_with_id(node)?;
+        let peers = &self.inner.peers;
+        let answer = peers.ask_agents(node, &member, request, timeout).await;
+        answer.map_err(|error| error.to_string())?
+    }
+
+    fn responding_member(&self, node: NodeId) -> Result<Member, String> {
+        let member = self.member_with_id(node)?;
         let last_probe = self
             .peer_statuses()
             .remove(&node)
             .ok_or("it was not probed yet")?;
         last_probe.response.map_err(|error| error.to_string())?;
+        Ok(member)
+    }
 
-        self.inner
-            .peers
-            .read_history(node, &member, request)
-            .await
-            .map_err(|error| error.to_string())?
+    fn member_with_id(&self, node: NodeId) -> Result<Member, String> {
+        let mut members = self.status().members.into_iter();
+        let found = members.find(|member| member.node == node);
+        Ok(found.ok_or("it is no member")?.member)
     }
 
     /// Serves the other members on this listener, in a task that ends when the node stops.
@@ -81,11 +102,13 @@ impl Cluster {
         credentials: &Credentials,
         forwarding: Arc<dyn ProposalForwarding>,
         history: ReadHistory,
+        agents: Arc<dyn PassToAgents>,
     ) -> io::Result<()> {
         let service = RaftServer::new(Service {
             cluster: self.clone(),
             forwarding,
             history,
+            agents,
         })
         .max_decoding_message_size(MESSAGE_BYTES_MAX)
         .max_encoding_message_size(MESSAGE_BYTES_MAX);
@@ -122,6 +145,7 @@ struct Service {
     cluster: Cluster,
     forwarding: Arc<dyn ProposalForwarding>,
     history: ReadHistory,
+    agents: Arc<dyn PassToAgents>,
 }
 
 impl Service {
@@ -295,6 +319,14 @@ impl v1::raft_server::Raft for Service {
         let history = self.history.clone();
         let response = tokio::task::spawn_blocking(move || history(&request)).await;
         answer(&response.map_err(|_| Status::unavailable("node is stopping"))?)
+    }
+
+    async fn ask_agents(
+        &self,
+        request: Request<v1::RaftRequest>,
+    ) -> Result<Response<v1::RaftResponse>, Status> {
+        let request: Bytes = self.open(&request.into_inner().body)?;
+        answer(&self.agents.pass(request).await)
     }
 }
 

@@ -186,8 +186,9 @@ impl Core {
         let history = self.history.clone();
         let respond = Arc::new(move |request: &[u8]| history.respond(request));
         let forwarding = Arc::new(self.submitter.clone());
+        let agents = Arc::new(self.submitter.agent_requests().clone());
         self.cluster
-            .serve_peers(listener.listener, credentials, forwarding, respond)
+            .serve_peers(listener.listener, credentials, forwarding, respond, agents)
             .context("failed to serve the other members")
     }
 
@@ -247,6 +248,7 @@ impl Core {
             config.cluster.checksum_interval,
             stop.clone(),
         );
+        history::keep_activity(cluster.clone(), &self.history, stop.clone());
         watchdog::start(cluster.clone(), self.parser(), stop.clone());
         ingest::report_no_quorum(submitter.clone(), stop.clone());
         sync::start(cluster, &self.config, config, file, stop)
@@ -325,6 +327,7 @@ impl Core {
             node_name: node_name.into(),
             view: Arc::new(self.cluster.clone()),
             operations: Arc::new(self.cluster.clone()),
+            agents: Arc::new(self.submitter.agent_requests().clone()),
             history: self.history.clone(),
             backend,
             config: self.config.clone(),

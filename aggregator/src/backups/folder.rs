@@ -13,7 +13,7 @@ use jiff::Timestamp;
 use jiff::tz::TimeZone;
 use tiercel_aggregator_config::BackupRetention;
 use tiercel_disk::DiskError;
-use tiercel_history::{Contents, History};
+use tiercel_history::{ACTIVITY_DIRECTORY, Contents, History};
 use tiercel_state::UnixMillis;
 use uuid::Uuid;
 
@@ -103,7 +103,10 @@ fn newest_history(folder: &Path, cluster: Uuid) -> Option<PathBuf> {
 fn link_files(from: &Path, to: &Path) -> io::Result<()> {
     for entry in fs::read_dir(from)? {
         let name = entry?.file_name();
-        if name != CLUSTER_FILE {
+        if name == ACTIVITY_DIRECTORY {
+            fs::create_dir(to.join(&name))?;
+            link_files(&from.join(&name), &to.join(&name))?;
+        } else if name != CLUSTER_FILE {
             fs::hard_link(from.join(&name), to.join(&name))?;
         }
     }

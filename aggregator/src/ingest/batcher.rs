@@ -294,6 +294,7 @@ fn item_bytes(item: &Item) -> usize {
 fn is_urgent(batch: &Batch) -> bool {
     match &batch.numbering {
         Numbering::Spool { spool, lane, .. } if !is_reserved(*spool) => *lane == Lane::Critical,
+        Numbering::Activity => false,
         Numbering::Spool { .. } | Numbering::Direct => batch.items.iter().any(|item| match item {
             Item::Alert(alert) => Lane::of(alert.priority) == Lane::Critical,
             Item::Skip { .. } | Item::Invalid { .. } => false,

@@ -132,7 +132,8 @@ async fn wait_until_applied(cluster: &Cluster, log_index: u64) {
 }
 
 /// Lets the batches of each agent be verified one after the other. The history does one lookup at a
-/// time, so an agent with thousands of waiting lookups would make those of others time out.
+/// time, so an agent with thousands of waiting lookups would make those of others time out. Activity
+/// takes turns in the same way.
 #[derive(Debug, Default)]
 pub(super) struct Turns(Mutex<HashMap<Text, Weak<tokio::sync::Mutex<()>>>>);
 

@@ -1,6 +1,7 @@
 //! Ingestion of alerts: authenticates agents, parses their batches, proposes many batches together
 //! and returns acks.
 
+mod activity;
 mod actor;
 mod admission;
 mod batcher;

@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use futures::FutureExt as _;
-use futures::future::BoxFuture;
+use futures::future::{BoxFuture, OptionFuture};
 use futures::stream::{FuturesOrdered, StreamExt as _};
 use tiercel_alert::Text;
 use tiercel_history::{Lookup, Replica};
@@ -24,8 +24,9 @@ use super::admission::{Refusal, is_revoked};
 use super::bundles::BundleSync;
 use super::stats::add;
 use super::submit::AlertSubmitter;
-use super::{EarlierBatch, heartbeats, rules};
+use super::{EarlierBatch, activity, heartbeats, rules};
 use crate::history::Peers;
+use crate::requests::Registration;
 
 /// Limit for batches of one agent that wait for their response. Beyond it the stream is not read,
 /// which slows the agent down.
@@ -64,6 +65,10 @@ pub(super) struct Session {
     node: Text,
     responses: mpsc::Sender<Response>,
     unanswered: FuturesOrdered<BoxFuture<'static, v1::ForwardResponse>>,
+    /// The answer to the activity that is being stored. It holds up no ack of alerts.
+    storing_activity: Option<BoxFuture<'static, v1::ForwardResponse>>,
+    /// Lets the API ask this agent. `None` once the stream has ended.
+    registration: Option<Registration>,
     /// The list of members that was last sent to the agent.
     members: v1::Members,
     hello: v1::Hello,
@@ -92,10 +97,13 @@ impl Session {
         peer: Peer,
         responses: mpsc::Sender<Response>,
     ) -> Self {
+        let node = peer.identity.name().into();
         Self {
+            registration: Some(submitter.agent_requests().register(&node, &responses)),
+            storing_activity: None,
             submitter,
             history,
-            node: peer.identity.name().into(),
+            node,
             peer,
             responses,
             unanswered: FuturesOrdered::new(),
@@ -126,6 +134,8 @@ impl Session {
         tokio::spawn(bundles.run(self.bundle_status.subscribe()));
 
         let end = self.serve(requests, stop).await;
+        self.registration = None;
+        self.storing_activity = None;
         self.submitter
             .cluster
             .connected_agents()
@@ -204,6 +214,13 @@ impl Session {
                         return Ok(());
                     }
                 }
+                Some(response) = OptionFuture::from(self.storing_activity.as_mut()) => {
+                    self.storing_activity = None;
+                    let sent = self.responses.send_timeout(Ok(response), SEND_TIMEOUT);
+                    if sent.await.is_err() {
+                        return Ok(());
+                    }
+                }
                 () = stop.cancelled(), if !ended => ended = true,
                 // Tell even an idle agent about new members. Otherwise all members that it knows
                 // could be replaced without its knowledge.
@@ -239,8 +256,46 @@ impl Session {
                 self.handle_rules(description);
                 Ok(())
             }
+            Some(v1::forward_request::Kind::Activity(activity)) => self.store_activity(activity),
+            Some(v1::forward_request::Kind::Response(response)) => {
+                if let Some(registration) = &self.registration {
+                    registration.receive(response);
+                }
+                Ok(())
+            }
             None => Err(Status::invalid_argument("unknown kind of request")),
         }
+    }
+
+    fn store_activity(&mut self, activity: v1::Activity) -> Result<(), Status> {
+        if self.storing_activity.is_some() {
+            let reason = "the previous activity has not been answered yet";
+            return Err(Status::invalid_argument(reason));
+        }
+        if activity::is_too_large(&activity) {
+            return Err(Status::invalid_argument("the activity is too large"));
+        }
+
+        // The task holds its turn no longer than it needs to, whether the agent reads its stream or not.
+        let stream_end = CancellationToken::new();
+        let cancel_on_drop = stream_end.clone().drop_guard();
+        let submitter = self.submitter.clone();
+        let node = self.node.clone();
+        let storing =
+            tokio::spawn(
+                async move { activity::store(&submitter, &node, activity, stream_end).await },
+            );
+        let answer = storing.map(move |outcome| {
+            drop(cancel_on_drop);
+            let outcome = outcome.unwrap_or_default().into();
+            v1::ForwardResponse {
+                kind: Some(v1::forward_response::Kind::ActivityAck(v1::ActivityAck {
+                    outcome,
+                })),
+            }
+        });
+        self.storing_activity = Some(answer.boxed());
+        Ok(())
     }
 
     fn handle_heartbeat(&mut self, heartbeat: v1::Heartbeat) -> Result<(), Status> {
@@ -382,7 +437,9 @@ fn count(submitter: &AlertSubmitter, answer: &Answer) {
             | v1::forward_response::Kind::Members(_)
             | v1::forward_response::Kind::SendRules(_)
             | v1::forward_response::Kind::UseBundle(_)
-            | v1::forward_response::Kind::UseExceptions(_),
+            | v1::forward_response::Kind::UseExceptions(_)
+            | v1::forward_response::Kind::ActivityAck(_)
+            | v1::forward_response::Kind::Request(_),
         )
         | None => add(&counts.deferred, 1),
     }

@@ -13,14 +13,15 @@ use tiercel_state::{Batch, HeartbeatReport};
 use tokio::sync::{Semaphore, oneshot, watch};
 
 use super::actor::{BatcherActor, Drain, Submit};
-use super::bundles;
 use super::earlier_run::Turns;
 use super::heartbeats::HeartbeatBuffer;
 use super::parse::Parser;
 use super::proposer::{Proposer, ReplyHandle};
 use super::rules::RuleRequests;
 use super::stats::{Counts, IngestStats, add};
+use super::{activity, bundles};
 use crate::no_quorum::NoQuorumNotifier;
+use crate::requests::AgentRequests;
 
 /// Submits alerts to the cluster. Clones share the same batcher.
 #[derive(Debug, Clone)]
@@ -32,6 +33,9 @@ pub struct AlertSubmitter {
     heartbeats: Arc<HeartbeatBuffer>,
     pub(super) rule_requests: RuleRequests,
     pub(super) bundle_permits: Arc<Semaphore>,
+    pub(super) activity_turns: Arc<Turns>,
+    pub(super) activity_permits: Arc<Semaphore>,
+    agent_requests: AgentRequests,
     pub(super) verifications: Arc<Turns>,
     pub(super) no_quorum: Arc<NoQuorumNotifier>,
 }
@@ -66,12 +70,15 @@ pub fn start_in(
 
     AlertSubmitter {
         batcher,
+        agent_requests: AgentRequests::new(cluster.clone()),
         cluster,
         parser: Arc::new(parser),
         counts,
         heartbeats,
         rule_requests: RuleRequests::default(),
         bundle_permits: Arc::new(Semaphore::new(bundles::CHANGES_MAX)),
+        activity_turns: Arc::default(),
+        activity_permits: Arc::new(Semaphore::new(activity::IN_FLIGHT_MAX)),
         verifications: Arc::default(),
         no_quorum,
     }
@@ -95,6 +102,11 @@ impl AlertSubmitter {
     /// Heartbeats that the leader does not have yet.
     pub fn heartbeats(&self) -> &HeartbeatBuffer {
         &self.heartbeats
+    }
+
+    /// The channel for requests to the agents, whose streams ingest serves.
+    pub fn agent_requests(&self) -> &AgentRequests {
+        &self.agent_requests
     }
 
     /// The parser, with the current configuration.

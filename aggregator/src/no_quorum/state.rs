@@ -247,6 +247,7 @@ fn alerts(batch: &Batch) -> impl Iterator<Item = (AlertId, &StoredAlert)> {
                 sequence: first.plus(offset),
             },
             Numbering::Direct => direct_id(alert, Sequence(0)),
+            Numbering::Activity => return None,
         };
         Some((id, alert))
     })

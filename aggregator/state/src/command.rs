@@ -165,6 +165,8 @@ pub enum Numbering {
     /// A source without sequence numbers, such as Falco's HTTP output. The state assigns the
     /// numbers.
     Direct,
+    /// The items are no alerts, but activity in the form of alerts. The state numbers it separately.
+    Activity,
 }
 
 /// One item of a batch.

@@ -40,6 +40,8 @@ pub struct Counters {
     pub producers_rejected: u64,
     /// Lanes of spools removed because they were inactive.
     pub producers_expired: u64,
+    /// Messages with activity that were stored for an incident. They are no alerts.
+    pub activity: u64,
 
     /// Accepted alerts whose finding was already notified within its deduplication window.
     pub duplicates: u64,

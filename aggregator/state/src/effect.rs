@@ -11,10 +11,11 @@ use super::{StoredAlert, UnixMillis};
 
 /// An action for this node. The state does not depend on whether it is carried out.
 #[derive(Debug, Clone, PartialEq)]
-#[expect(clippy::large_enum_variant, reason = "nearly all effects are records")]
 pub enum Effect {
     /// Write an accepted alert to the history.
     Record(Record),
+    /// Write activity to its part of the history. Its outcome has no meaning.
+    RecordActivity(Record),
     /// A notification for the receiver was enqueued.
     NotificationPending { receiver: Text },
 }
@@ -135,6 +136,12 @@ pub trait AlertSink: Send + Sync + 'static {
     /// Reports that a snapshot was loaded whose last alert is at this position. The alerts up to
     /// there will not be recorded.
     fn skip_to(&self, _latest: ArchiveCursor) {}
+
+    /// Like [`Self::record`], for activity. Its records have numbers of their own.
+    fn record_activity(&self, _log_index: u64, _records: Vec<Record>) {}
+
+    /// Like [`Self::skip_to`], for activity.
+    fn skip_activity_to(&self, _latest: ArchiveCursor) {}
 
     /// Whether the sink has no room, so that the next log entry must wait before it is applied.
     fn is_full(&self) -> bool {

@@ -222,12 +222,15 @@ impl Agent {
                 v1::forward_response::Kind::Members(notified) => self.members = notified,
                 v1::forward_response::Kind::SendRules(_)
                 | v1::forward_response::Kind::UseBundle(_)
-                | v1::forward_response::Kind::UseExceptions(_) => {}
+                | v1::forward_response::Kind::UseExceptions(_)
+                | v1::forward_response::Kind::ActivityAck(_)
+                | v1::forward_response::Kind::Request(_) => {}
             }
         }
     }
 
-    async fn response(&mut self) -> Result<v1::forward_response::Kind, String> {
+    /// Waits for the next message of the node, whatever its kind.
+    pub(crate) async fn response(&mut self) -> Result<v1::forward_response::Kind, String> {
         let response =
             tokio::time::timeout(Duration::from_secs(30), self.responses.message()).await;
         let response = response

@@ -23,6 +23,7 @@ pub(crate) fn serve(bench: &Bench, node: u64) -> String {
         node_name: format!("aggregator-{node}").into(),
         view: cluster.clone(),
         operations: cluster,
+        agents: Arc::new(bench.node(node).submitter.agent_requests().clone()),
         backend: history.backend(),
         history,
         config: bench.node(node).submitter.parser().config().clone(),

@@ -242,6 +242,7 @@ impl Bench {
                                 .respond(request)
                         })
                     },
+                    Arc::new(submitter.agent_requests().clone()),
                 )
                 .unwrap();
 
@@ -290,6 +291,7 @@ impl Bench {
                 check_interval,
                 stop.clone(),
             );
+            tiercel_aggregator::history::keep_activity(cluster.clone(), history, stop.clone());
             archives::start(cluster.clone(), replica, current.clone());
         }
 

@@ -6,6 +6,8 @@
 //! | `Batch` | the next IDs of the victim, for an alert with its host name and for a skipped range |
 //! | `Heartbeat` | the digests of the victim's rules, and a failed component |
 //! | `Rules` | its own advice under these digests |
+//! | `Activity` | to add commands to the incident of the victim |
+//! | `Response` | to answer a request to the victim |
 //! | `Goodbye` | to have the victim listed as stopped |
 //! | `RenewCertificate` | a certificate with the name of the victim |
 //!
@@ -84,12 +86,22 @@ fn forged_messages() -> Vec<Kind> {
         Kind::Batch(batch(v1::item::Kind::SkippedRange(skipped))),
         Kind::Heartbeat(heartbeat),
         Kind::Rules(v1::Rules { description }),
+        Kind::Activity(v1::Activity {
+            hostname: VICTIM.to_owned(),
+            ..v1::Activity::default()
+        }),
+        Kind::Response(v1::AgentResponse { id: 1, kind: None }),
         Kind::Goodbye(v1::Goodbye {}),
     ];
 
     // A new kind of message does not compile here, and belongs in the list above.
-    let (Kind::Hello(_) | Kind::Batch(_) | Kind::Heartbeat(_) | Kind::Rules(_) | Kind::Goodbye(_)) =
-        &messages[0];
+    let (Kind::Hello(_)
+    | Kind::Batch(_)
+    | Kind::Heartbeat(_)
+    | Kind::Rules(_)
+    | Kind::Activity(_)
+    | Kind::Response(_)
+    | Kind::Goodbye(_)) = &messages[0];
     messages
 }
 

@@ -2,6 +2,7 @@
 
 #![expect(clippy::unwrap_used, reason = "a test ends where it fails")]
 
+mod activity;
 mod agent;
 mod agents;
 mod api;

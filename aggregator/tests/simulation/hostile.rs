@@ -189,7 +189,7 @@ pub(super) fn is_hostile(command: &Command) -> bool {
         .iter()
         .all(|batch| match &batch.numbering {
             Numbering::Spool { node, .. } => **node == *NAME,
-            Numbering::Direct => false,
+            Numbering::Direct | Numbering::Activity => false,
         })
 }
 

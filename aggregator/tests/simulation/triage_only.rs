@@ -46,7 +46,7 @@ impl Triage {
                 .into_iter()
                 .filter_map(|effect| match effect {
                     Effect::Record(record) => Some(record),
-                    Effect::NotificationPending { .. } => None,
+                    Effect::RecordActivity(_) | Effect::NotificationPending { .. } => None,
                 });
         self.records.extend(records);
         assert_eq!(self.state.imbalance(), 0);

@@ -3,6 +3,7 @@ import { labelOf, silenceMatchers } from "../src/api/alerts";
 import type { Agent, Alert, Process } from "../src/api/types";
 import { keptOf, railsOf } from "../src/components/process-tree";
 import { eventRate, stateOf } from "../src/pages/agents/state";
+import { hiddenRuns } from "../src/pages/incident/entries";
 import { keepPlaces, type Line } from "../src/pages/overview/queue";
 import { redirectOf, withParams } from "../src/url";
 
@@ -121,4 +122,12 @@ test("a connected agent has the worst state of its components", () => {
     "degraded",
     "failed",
   ]);
+});
+
+test("only the middle of a long run of commands without an alert is hidden", () => {
+  const run = (length: number) => Array.from({ length }, () => ({ findings: [] }));
+  const hidden = hiddenRuns([...run(30), { findings: [0] }, ...run(31)]);
+
+  expect(hidden.slice(0, 39)).toEqual(Array(39).fill(0));
+  expect(hidden.slice(39)).toEqual([...Array(15).fill(15), ...Array(8).fill(0)]);
 });

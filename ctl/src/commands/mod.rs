@@ -1,5 +1,6 @@
 //! One module for each group of commands, with its arguments.
 
+pub(crate) mod activity;
 pub(crate) mod agents;
 pub(crate) mod alerts;
 pub(crate) mod cluster;

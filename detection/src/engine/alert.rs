@@ -75,8 +75,9 @@ pub(super) fn add_context(alert: &mut Alert, event: &Event, context: &OutputCont
     alert.processes[0].tree = Some(event.tree().to_string().into());
 
     if context.adds_origin {
+        let open_logins = event.context.open_logins.as_deref();
         for id in ORIGIN_FIELDS {
-            if let Some(value) = origin_value(event, id) {
+            if let Some(value) = origin_value(&event.process, open_logins, id) {
                 add_field(alert, id, value.to_field_value());
             }
         }

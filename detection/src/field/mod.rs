@@ -22,9 +22,8 @@ pub use catalogue::{Field, FieldId};
 pub use lookup::{FieldError, closest, longest_prefix};
 pub use reference::reference;
 pub use value::Value;
-pub use view::EventView;
-pub(crate) use view::origin_value;
 pub(crate) use view::result_text;
+pub use view::{EventView, origin_value};
 
 /// Flags of open calls in Falco's encoding.
 pub(crate) mod access {

@@ -278,6 +278,33 @@ impl Alert {
         OriginParts::named(OriginKind::Host, host, name)
     }
 
+    /// Returns the fields that decide the origin of an alert about a system call. An alert with only
+    /// these fields has the same origin.
+    pub fn origin_fields(&self) -> Vec<(&'static str, &str)> {
+        let present = |name| Some((name, self.text(name)?));
+
+        if matches!(self.text("origin.kind"), Some("login" | "job" | "service")) {
+            let names = [
+                "origin.address",
+                "origin.kind",
+                "origin.name",
+                "origin.user",
+            ];
+            return names.into_iter().filter_map(present).collect();
+        }
+        if let Some((namespace, pod)) = self.pod() {
+            return vec![("k8s.ns.name", namespace), ("k8s.pod.name", pod)];
+        }
+
+        let names = [
+            "container.name",
+            "container.image.repository",
+            "container.id",
+        ];
+        let mut fields = names.into_iter().filter_map(present);
+        Vec::from_iter(fields.find(|(_, value)| Some(*value) == self.container()))
+    }
+
     fn is_system_call(&self) -> bool {
         // The HTTP input fills in `syscalls` for a missing source, as falcosidekick does.
         matches!(&*self.source, "syscall" | "syscalls" | "")

@@ -358,7 +358,9 @@ impl Storm {
             Response::Members(_)
             | Response::SendRules(_)
             | Response::UseBundle(_)
-            | Response::UseExceptions(_) => {}
+            | Response::UseExceptions(_)
+            | Response::ActivityAck(_)
+            | Response::Request(_) => {}
         }
         Some(())
     }

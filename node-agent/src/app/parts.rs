@@ -6,18 +6,21 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use anyhow::Context as _;
+use tiercel_detection::event::KindSet;
 use tiercel_detection::{OutputContext, RuleSet};
 use tiercel_proto::v1::BundleStatus;
 use tokio::sync::watch;
 use tracing::{error, info};
 
 use super::supervision::Supervision;
-use crate::capture::{KernelOptions, SelfProtectionLevel, Source};
+use crate::capture::{KernelOptions, RequiredSyscalls, SelfProtectionLevel, Source};
 use crate::config::{CaptureSource, Config, FallbackConfig, UplinkConfig};
 use crate::detect::actor::{AlertForwarder, Dependencies, DetectActor};
 use crate::detect::{Detector, default_threads};
+
 use crate::indicators::IndicatorFiles;
-use crate::input::{Input, kernel_options};
+use crate::input::Input;
+use crate::journal::{self, Journal, Recorder};
 use crate::outputs::Outputs;
 use crate::rules::{
     self, ActiveExceptions, Artifacts, Bundles, Exceptions, LoadedRules, Pulled, RuleLoader,
@@ -66,6 +69,7 @@ pub(super) struct Parts {
     pub(super) context: OutputContext,
     pub(super) detect: DetectActor,
     pub(super) uplink: Option<UplinkHandle>,
+    pub(super) journal: Option<Journal>,
     pub(super) rule_sources: RuleSources,
     /// `None` unless the source is the kernel.
     pub(super) monitor: Option<MonitorOptions>,
@@ -124,6 +128,7 @@ impl Parts {
             rule_sources.exceptions = Some(exceptions);
         }
 
+        let journal = start_journal(config, uplink.as_ref())?;
         let dependencies = Dependencies {
             context: context.clone(),
             redactor: config.redactor.clone(),
@@ -139,6 +144,9 @@ impl Parts {
         let mut detector = Detector::with_threads(enricher, rules.rules, context.clone(), threads);
         detector.set_metadata_timeout(config.containers.metadata_timeout);
         detector.set_hash_timeout(config.hash_timeout);
+        if let Some(journal) = &journal {
+            detector.set_journal(journal.recorder());
+        }
         let detect = DetectActor::new(detector, dependencies);
 
         // Self-protection needs both its BPF programs and the watches on its files.
@@ -161,6 +169,7 @@ impl Parts {
             context,
             detect,
             uplink,
+            journal,
             rule_sources,
             monitor,
         })
@@ -209,7 +218,12 @@ fn open_input(
 ) -> anyhow::Result<Input> {
     match &config.capture.source {
         CaptureSource::Kernel { ring_buffer_size } => {
+            let kinds_of_journal = match config.journal {
+                Some(_) => Recorder::required_kinds(),
+                None => KindSet::EMPTY,
+            };
             let options = KernelOptions {
+                syscalls: RequiredSyscalls::for_rules_and(rules, kinds_of_journal),
                 ring_buffer_size: *ring_buffer_size,
                 kernel_filtering: config.capture.kernel_filtering,
                 cgroup_rate_limit: config.capture.cgroup_rate_limit,
@@ -220,13 +234,30 @@ fn open_input(
                     SelfProtectionLevel::Signals
                 }),
                 enforce: config.self_protection.enforce,
-                ..kernel_options(rules)
+                ..KernelOptions::default()
             };
             Input::live(&options, config, dns_thread)
         }
         CaptureSource::Recording(path) => Input::recording(path),
         CaptureSource::Nothing => Ok(Input::nothing(&config.node_name)),
     }
+}
+
+fn start_journal(
+    config: &Config,
+
+    uplink: Option<&UplinkHandle>,
+) -> anyhow::Result<Option<Journal>> {
+    let Some(settings) = config.active_journal() else {
+        return Ok(None);
+    };
+    let dependencies = journal::Dependencies {
+        redactor: config.redactor.clone(),
+
+        uplink: uplink.cloned(),
+    };
+    let journal = Journal::start(settings, dependencies).context("failed to start the journal")?;
+    Ok(Some(journal))
 }
 
 /// Opens the spool and the fallback output, and starts the connection to the aggregators.

@@ -22,8 +22,10 @@ use crate::detect::Statistics;
 use crate::detect::actor::{DetectActor, Finish, RuleSubscribers};
 use crate::health::{Stage, report_problem};
 use crate::internal_alert::InternalAlert;
+use crate::journal::Journal;
 use crate::kubernetes_audit::{self, Webhook};
 use crate::metrics::gauge;
+use crate::requests::Requests;
 use crate::rules::{Bundles, Reloader};
 use crate::self_protection::actor::{SelfProtectionActor, StopSelfProtection};
 use crate::self_protection::{Monitor, MonitorOptions};
@@ -48,6 +50,7 @@ pub(super) struct Running {
     capture: Addr<CaptureActor>,
     detect: Addr<DetectActor>,
     uplink: Option<UplinkHandle>,
+    journal: Option<Journal>,
     shutdown_report: Arc<ShutdownReport>,
 }
 
@@ -67,6 +70,7 @@ impl Running {
             context,
             detect,
             uplink,
+            journal,
             rule_sources,
             monitor,
         } = parts;
@@ -76,7 +80,12 @@ impl Running {
         let detect = start_on_arbiter(c"detect", detect);
         if let Some(uplink) = &uplink {
             supervision.check_uplink(uplink);
+            uplink.set_responder(Arc::new(Requests::new(config, detect.clone().recipient())));
             report_lost_alerts(uplink, &context, &detect).await?;
+        }
+
+        if let Some(journal) = journal.clone() {
+            supervision.add_probe(move || journal.report_health());
         }
 
         let capture = start_capture(source, engine_name, &detect, supervision).await?;
@@ -125,6 +134,7 @@ impl Running {
             capture,
             detect,
             uplink,
+            journal,
             shutdown_report,
         })
     }
@@ -169,9 +179,18 @@ impl Running {
         let statistics =
             shutdown::step("detect", deadline - AFTER_FLUSH, self.detect.send(finish)).await;
 
-        if let Some(uplink) = &self.uplink {
-            stop_uplink(uplink, deadline).await;
-        }
+        // The journal stops beside the uplink, so that its disk takes no time from the alerts.
+        let stop_journal = async {
+            if let Some(journal) = &self.journal {
+                shutdown::step("journal", deadline - AFTER_FLUSH, journal.stop()).await;
+            }
+        };
+        let flush_alerts = async {
+            if let Some(uplink) = &self.uplink {
+                stop_uplink(uplink, deadline).await;
+            }
+        };
+        tokio::join!(stop_journal, flush_alerts);
         shutdown::step("status", deadline, server.stop()).await;
 
         self.shutdown_report

@@ -19,6 +19,18 @@ pub enum Scope {
     ProcessTree(u32),
 }
 
+impl Scope {
+    /// Returns false if the scope is a cgroup, and a process in the cgroup with this path is outside of
+    /// it. The path is relative to the mount point, which is not known here.
+    pub fn permits_cgroup(&self, path: &str) -> bool {
+        let Self::Cgroup(directory) = self else {
+            return true;
+        };
+        let mut ancestors = Path::new(path.trim_start_matches('/')).ancestors();
+        ancestors.any(|it| !it.as_os_str().is_empty() && directory.ends_with(it))
+    }
+}
+
 /// The scope is invalid.
 #[derive(Debug, thiserror::Error)]
 pub enum ScopeError {

@@ -60,6 +60,8 @@ pub struct Config {
     pub containers: ContainerOptions,
     /// Connection to the aggregators, if there are any.
     pub uplink: Option<UplinkConfig>,
+    /// The record of what processes did, unless it is disabled. See [`Self::active_journal`].
+    pub journal: Option<JournalConfig>,
     /// Local outputs.
     pub outputs: OutputsConfig,
     /// Masks the secrets in alerts; `None` if redaction is disabled.
@@ -77,6 +79,19 @@ pub struct Config {
     pub time_limit: Option<Duration>,
     /// Hashes of the keys as written, to find out which keys have changed since the start.
     pub keys: KeyHashes,
+}
+
+/// The record of what processes did.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct JournalConfig {
+    pub directory: PathBuf,
+    /// The size limit in bytes, at least 1 MiB.
+    pub max_size: u64,
+    pub max_age: Duration,
+    /// The file to which each entry is also appended as a line of JSON.
+    pub json_file: Option<PathBuf>,
+    /// The host name in these lines and in activity.
+    pub hostname: String,
 }
 
 /// The settings of the web server that only `falco.yaml` has.
@@ -401,6 +416,13 @@ impl Config {
             .as_ref()
             .map(|uplink| uplink.spool.directory.clone());
         spool.or_else(|| std::env::var_os("STATE_DIRECTORY").map(PathBuf::from))
+    }
+
+    /// Returns the settings of the journal if the agent keeps one. Only events from the kernel are
+    /// recorded, because a recording is not what happens on this node now.
+    pub fn active_journal(&self) -> Option<&JournalConfig> {
+        let is_live = matches!(self.capture.source, CaptureSource::Kernel { .. });
+        self.journal.as_ref().filter(|_| is_live)
     }
 
     /// Returns whether any output starts programs.

@@ -25,6 +25,7 @@ pub(super) struct RawConfig {
     pub(super) kubernetes_audit: RawKubernetesAudit,
     pub(super) containers: RawContainers,
     pub(super) uplink: RawUplink,
+    pub(super) journal: RawJournal,
     pub(super) outputs: RawOutputs,
     pub(super) redaction: Redaction,
     pub(super) self_protection: RawSelfProtection,
@@ -237,6 +238,24 @@ pub(super) struct RawHashes {
     /// How long an alert from warning up may wait for `proc.exe.sha256` and `proc.script.sha256`,
     /// at most 10s. With 0s, alerts get no hashes. Default: 500ms.
     pub(super) alert_timeout: Option<Located<TimeSpan>>,
+}
+
+/// The record of commands, connections, domains and written files, which stays on the node. Incidents
+/// show their part of it, and `tiercelctl activity search` searches it.
+#[derive(Debug, Default, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields, default)]
+pub(super) struct RawJournal {
+    /// The journal is only kept with `uplink.aggregators` or `json_file`. Default: true.
+    pub(super) enabled: Option<bool>,
+    /// Default: the directory `journal` in that of the spool.
+    pub(super) directory: Option<PathBuf>,
+    /// The oldest entries are deleted above this size, those of busy origins first. Default: 128MiB.
+    pub(super) max_size: Option<Located<ByteSize>>,
+    /// Entries are deleted after this time, at least 1h. Default: 7d.
+    pub(super) max_age: Option<Located<TimeSpan>>,
+    /// Also append each entry to this file as a line of JSON, for a SIEM. The file has no size limit.
+    /// Default: none.
+    pub(super) json_file: Option<PathBuf>,
 }
 
 /// Lists of addresses, networks, domains and hashes, for the fields `indicator.*`.

@@ -14,15 +14,15 @@ use tiercel_proto::bundle::PublicKey;
 
 use super::outputs::{fallback, outputs};
 use super::raw::{
-    RawAuditWebhook, RawCapture, RawConfig, RawContainers, RawDns, RawEventDrops, RawKubernetesApi,
-    RawNode, RawScope, RawSource, RawTls, RawUplink,
+    RawAuditWebhook, RawCapture, RawConfig, RawContainers, RawDns, RawEventDrops, RawJournal,
+    RawKubernetesApi, RawNode, RawScope, RawSource, RawTls, RawUplink,
 };
 use super::rules::rules;
 use super::values::{address, existing_file};
 use super::{
     BundlesConfig, CaptureConfig, CaptureSource, Config, DEFAULT_INDICATORS, DnsConfig, DropAction,
-    DropPolicy, JoinConfig, KubernetesAuditConfig, Scope, SelfProtectionConfig, SpoolConfig,
-    TlsFiles, UplinkConfig, WebhookConfig, WebhookTls,
+    DropPolicy, JoinConfig, JournalConfig, KubernetesAuditConfig, Scope, SelfProtectionConfig,
+    SpoolConfig, TlsFiles, UplinkConfig, WebhookConfig, WebhookTls,
 };
 use crate::capture::CGROUP_RATE_LIMIT_DEFAULT;
 use crate::containers::{ApiServer, ContainerOptions, RuntimeSockets};
@@ -34,6 +34,13 @@ const RING_BUFFER_SIZES: std::ops::RangeInclusive<ByteSize> = ByteSize(4096)..=B
 const SPOOL_SIZE_DEFAULT: ByteSize = ByteSize(512 << 20);
 /// The spool needs room for one segment; a smaller spool could not hold a single batch.
 const SPOOL_SIZE_MIN: ByteSize = ByteSize(1 << 20);
+const SPOOL_DIRECTORY_DEFAULT: &str = "/var/lib/tiercel/spool";
+/// Holds a week of a host with two commands a second.
+const JOURNAL_SIZE_DEFAULT: ByteSize = ByteSize(128 << 20);
+const JOURNAL_SIZE_MIN: ByteSize = ByteSize(1 << 20);
+const JOURNAL_AGE_DEFAULT: TimeSpan = TimeSpan(Duration::from_hours(7 * 24));
+/// An incident shows at least the hour before its first warning.
+const JOURNAL_AGE_MIN: TimeSpan = TimeSpan(Duration::from_hours(1));
 /// The longest wait for container metadata or a hash. A longer wait would delay alerts too much.
 const METADATA_TIMEOUT_MAX: TimeSpan = TimeSpan(Duration::from_secs(10));
 /// Half a second suffices to hash a program of 100 MB, and is too short for a person to notice.
@@ -104,6 +111,7 @@ pub(super) fn validate(raw: RawConfig, host_name: &str, document: &mut Document)
             .unwrap_or_else(|| vec![DEFAULT_INDICATORS.into()]),
         kubernetes_audit,
         containers: containers(raw.containers, api, document),
+        journal: journal(raw.journal, uplink.as_ref(), &node_name, document),
         uplink,
         outputs: outputs(raw.outputs, document),
         redactor: raw
@@ -126,6 +134,30 @@ pub(super) fn validate(raw: RawConfig, host_name: &str, document: &mut Document)
         node_name,
         keys: document.key_hashes(),
     }
+}
+
+/// Returns `None` if the journal is disabled, or if nothing would ever read it.
+fn journal(
+    raw: RawJournal,
+    uplink: Option<&UplinkConfig>,
+    node_name: &str,
+    document: &mut Document,
+) -> Option<JournalConfig> {
+    let max_size = document.in_range(raw.max_size, JOURNAL_SIZE_MIN.., JOURNAL_SIZE_DEFAULT);
+    let max_age = document.in_range(raw.max_age, JOURNAL_AGE_MIN.., JOURNAL_AGE_DEFAULT);
+    let has_reader = uplink.is_some() || raw.json_file.is_some();
+
+    let spool = uplink.map_or_else(
+        || SPOOL_DIRECTORY_DEFAULT.into(),
+        |uplink| uplink.spool.directory.clone(),
+    );
+    (has_reader && raw.enabled.unwrap_or(true)).then(|| JournalConfig {
+        directory: raw.directory.unwrap_or_else(|| spool.join("journal")),
+        max_size: max_size.0,
+        max_age: max_age.0,
+        json_file: raw.json_file,
+        hostname: node_name.to_owned(),
+    })
 }
 
 fn node_name(name: Located<String>, document: &mut Document) -> String {
@@ -433,7 +465,7 @@ fn uplink(raw: RawUplink, node_name: &str, document: &mut Document) -> Option<Up
         directory: raw
             .spool
             .directory
-            .unwrap_or_else(|| "/var/lib/tiercel/spool".into()),
+            .unwrap_or_else(|| SPOOL_DIRECTORY_DEFAULT.into()),
         max_size: document
             .in_range(raw.spool.max_size, SPOOL_SIZE_MIN.., SPOOL_SIZE_DEFAULT)
             .0,

@@ -9,6 +9,7 @@ use std::time::Instant;
 use actix::prelude::*;
 use tiercel_alert::{Alert, Redactor};
 use tiercel_detection::OutputContext;
+use tiercel_detection::event::Process;
 use tiercel_health::LOSS_SHOWN;
 use tokio::sync::mpsc;
 use tracing::{debug, error, warn};
@@ -23,6 +24,7 @@ use crate::clock::now;
 use crate::config::DropPolicy;
 use crate::health::{HEARTBEAT, Stage, components};
 use crate::internal_alert::InternalAlert;
+use crate::journal::Trigger;
 use crate::kubernetes_audit::AuditBatch;
 use crate::outputs::Outputs;
 use crate::rules::{Express, LoadedRules, ReplaceRules, Request, UsageMeter};
@@ -40,6 +42,11 @@ pub struct Finish {
     /// When to stop waiting for the outputs.
     pub deadline: Instant,
 }
+
+/// Returns the running processes in the scope, as the process table has them.
+#[derive(Debug, Message)]
+#[rtype(result = "Vec<Arc<Process>>")]
+pub struct ListProcesses;
 
 /// Registers the capture actor with detection. Whenever the rules change, detection tells capture
 /// which system calls they need.
@@ -183,7 +190,14 @@ impl DetectActor {
             return;
         };
         self.shutdown_report.count_alerts(alerts.len());
-        let Err(alerts) = uplink.try_send(alerts) else {
+
+        let journal = self.detector.journal();
+        let triggers = journal.map(|_| Trigger::of_all(&alerts));
+        let sent = uplink.try_send(alerts);
+        if let Some((journal, triggers)) = journal.zip(triggers) {
+            journal.follow(triggers);
+        }
+        let Err(alerts) = sent else {
             return;
         };
 
@@ -358,6 +372,14 @@ impl Handler<ReplaceRules> for DetectActor {
         self.metrics.rules_changed();
         self.usage = UsageMeter::start(self.dropped.total());
         self.notify_capture();
+    }
+}
+
+impl Handler<ListProcesses> for DetectActor {
+    type Result = MessageResult<ListProcesses>;
+
+    fn handle(&mut self, _: ListProcesses, _: &mut Self::Context) -> Self::Result {
+        MessageResult(self.detector.processes())
     }
 }
 

@@ -1,10 +1,11 @@
 //! Turns captured events into alerts: enrichment, then the rules.
 
 use std::num::NonZeroUsize;
+use std::sync::Arc;
 use std::time::Duration;
 
 use tiercel_alert::{Alert, Timestamp};
-use tiercel_detection::event::{AuditEvent, Event};
+use tiercel_detection::event::{AuditEvent, Event, KindSet, Process};
 use tiercel_detection::field::{FieldFlags, FieldId};
 use tiercel_detection::{OutputContext, RuleSet};
 
@@ -14,6 +15,7 @@ use super::event_drops::DroppedEvents;
 use super::pending_events::{HOST, PendingCounts, PendingEvents};
 use crate::capture::{KernelEvent, RequiredSyscalls, reads_environment};
 use crate::enrich::Enricher;
+use crate::journal::Recorder;
 
 /// How often delayed events are checked if no other event arrives.
 pub const TICK: Duration = Duration::from_millis(25);
@@ -46,6 +48,9 @@ pub struct Detector {
     context: OutputContext,
     pending: PendingEvents,
     awaiting_hashes: AwaitingHashes,
+    journal: Option<Recorder>,
+    /// The types of events that the enricher builds for the journal, although no rule reads them.
+    journal_only_kinds: KindSet,
     received: u64,
     evaluated: u64,
     audit_events: u64,
@@ -78,6 +83,8 @@ impl Detector {
             context,
             pending: PendingEvents::new(0),
             awaiting_hashes,
+            journal: None,
+            journal_only_kinds: KindSet::EMPTY,
             received: 0,
             evaluated: 0,
             audit_events: 0,
@@ -98,12 +105,37 @@ impl Detector {
         self.awaiting_hashes.set_alert_timeout(timeout);
     }
 
+    /// Passes all events to the journal from now on.
+    pub fn set_journal(&mut self, journal: Recorder) {
+        self.journal = Some(journal);
+        self.add_kinds_of_journal();
+    }
+
+    /// Returns the journal, if it is enabled.
+    pub fn journal(&self) -> Option<&Recorder> {
+        self.journal.as_ref()
+    }
+
+    fn kinds_of_journal(&self) -> KindSet {
+        match self.journal {
+            Some(_) => Recorder::required_kinds(),
+            None => KindSet::EMPTY,
+        }
+    }
+
+    fn add_kinds_of_journal(&mut self) {
+        let of_rules = self.engines.rules().required_kinds();
+        let of_journal = self.kinds_of_journal();
+        self.enricher.set_event_kinds(of_rules.union(of_journal));
+        self.journal_only_kinds = of_journal.intersection(of_rules.complement());
+    }
+
     /// Processes events in the order of their timestamps.
     pub fn handle(&mut self, batch: &[KernelEvent]) -> Vec<Alert> {
         self.received += batch.len() as u64;
         for kernel_event in batch {
             if let Some(event) = self.enricher.handle(kernel_event) {
-                self.evaluated += 1;
+                self.evaluated += u64::from(!self.journal_only_kinds.contains(event.kind));
                 self.evaluate_or_delay(event);
             }
         }
@@ -133,6 +165,10 @@ impl Detector {
     /// Records the current numbers of dropped events. If the drops may have made the process table
     /// wrong, the table is resynchronised.
     pub fn update_drops(&mut self, dropped: &DroppedEvents) {
+        if let Some(journal) = &mut self.journal {
+            journal.update_drops(dropped.total());
+        }
+
         let dropped = dropped.of_processes();
         self.enricher.report_drops(dropped > self.dropped);
         self.dropped = dropped;
@@ -172,6 +208,7 @@ impl Detector {
             EnginePool::new(rules, self.context.clone(), self.threads),
         );
         self.engines.continue_from(previous);
+        self.add_kinds_of_journal();
     }
 
     /// Returns the engines, for the metrics of correlations.
@@ -179,9 +216,14 @@ impl Detector {
         &mut self.engines
     }
 
-    /// Returns the system calls that the rules need.
+    /// Returns the system calls that the rules and the journal need.
     pub fn required_syscalls(&self) -> RequiredSyscalls {
-        RequiredSyscalls::for_rules(self.engines.rules())
+        RequiredSyscalls::for_rules_and(self.engines.rules(), self.kinds_of_journal())
+    }
+
+    /// Returns the running processes in the scope.
+    pub fn processes(&self) -> Vec<Arc<Process>> {
+        self.enricher.processes_in_scope()
     }
 
     /// Returns the enricher, for its metrics.
@@ -227,6 +269,14 @@ impl Detector {
 
     #[inline]
     fn evaluate_or_await_hashes(&mut self, event: Event) {
+        // The event has the metadata of its container by now, which decides its origin.
+        if let Some(journal) = &mut self.journal {
+            journal.record(&event);
+            if self.journal_only_kinds.contains(event.kind) {
+                return;
+            }
+        }
+
         if let Some(event) = self.awaiting_hashes.delay_event(event) {
             self.engines.evaluate(event);
         }

@@ -33,7 +33,7 @@ pub use host::{
 };
 pub use linux_host::LinuxHost;
 pub use metrics::EnrichMetrics;
-pub use on_demand::{OnDemandState, Sha256};
+pub use on_demand::{Hashes, OnDemandState, Sha256, ip_sockets, is_running};
 pub use process::PROCESSES_MAX;
 
 /// All lookups that worker processes can run. A worker finds a lookup in this list by its name.

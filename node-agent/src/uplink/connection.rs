@@ -18,12 +18,13 @@ use tonic::Streaming;
 
 use super::join::{REFUSED, awaits_renewal, has_certificate, join};
 use super::messages::{Attempt, ConnectionCommand, ConnectionEvent, WorkerCommand};
+use super::responder::SharedResponder;
 use super::state_machine::WINDOW_BATCHES_MAX;
 use crate::config::JoinConfig;
 use crate::health::components;
 
-/// The capacity of the queue of commands: the windows of all lanes, plus the greeting and
-/// heartbeats. The worker never sends more at a time, so the queue is never full.
+/// The capacity of the queue of commands: the windows of all lanes, plus the greeting,
+/// heartbeats and one activity. The worker never sends more at a time, so the queue is never full.
 pub(super) const COMMANDS_MAX: usize = 3 * WINDOW_BATCHES_MAX + 8;
 
 /// How long an aggregator may take to open the stream.
@@ -49,6 +50,7 @@ pub(super) struct Connection {
     /// Whether the last attempt was refused, so that the agent has to join again.
     pub(super) is_refused: bool,
     pub(super) server_name: Option<String>,
+    pub(super) responder: SharedResponder,
     pub(super) inbox: mpsc::Receiver<ConnectionCommand>,
     /// A weak sender, so that the worker stops when the last [`UplinkHandle`](super::UplinkHandle)
     /// is dropped.
@@ -215,6 +217,9 @@ impl Connection {
                     None => return "closed by the agent".to_owned(),
                 },
                 response = responses.message() => match response {
+                    Ok(Some(v1::ForwardResponse { kind: Some(v1::forward_response::Kind::Request(request)) })) => {
+                        self.responder.start(request, &requests);
+                    }
                     Ok(Some(response)) => self.report(attempt, ConnectionEvent::Response(response)).await,
                     Ok(None) => return "aggregator closed the stream".to_owned(),
                     Err(status) => return WireError::from(&status).to_string(),

@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 
 use tiercel_alert::Alert;
 use tiercel_health::State;
-use tiercel_proto::Lane;
+use tiercel_proto::{Lane, v1};
 use tiercel_tls::{Credentials, Role};
 use tokio::sync::{mpsc, oneshot};
 
@@ -18,9 +18,10 @@ use super::config::UplinkConfig;
 use super::connection::{self, Connection};
 use super::fallback::Fallback;
 use super::members::KnownMembers;
-use super::messages::WorkerCommand;
+use super::messages::{PendingActivity, WorkerCommand};
 use super::metrics::{NodeReport, UplinkStatus};
 use super::renewal::{Certificate, Renewal};
+use super::responder::{Responder, SharedResponder};
 use super::spool::{Spool, SpoolError};
 use super::worker::{BundleExchange, COMMANDS_MAX, SharedStatus, Worker};
 
@@ -32,6 +33,7 @@ pub struct UplinkHandle {
     status: SharedStatus,
     bundles: BundleExchange,
     certificate: Certificate,
+    responder: SharedResponder,
 }
 
 impl UplinkHandle {
@@ -63,6 +65,31 @@ impl UplinkHandle {
         self.commands
             .try_send(WorkerCommand::Report(report))
             .is_ok()
+    }
+
+    /// Queues entries of the journal, and returns the receiver of the cluster's answer. The caller
+    /// waits for that answer before it sends more. If the queue is full, the receiver is closed.
+    pub fn send_activity(
+        &self,
+        message: v1::Activity,
+    ) -> oneshot::Receiver<v1::activity_ack::Outcome> {
+        let (answer, answered) = oneshot::channel();
+        let activity = PendingActivity {
+            message,
+            answer,
+            after_alerts: 0,
+            sent_on: None,
+        };
+        drop(
+            self.commands
+                .try_send(WorkerCommand::SendActivity(activity)),
+        );
+        answered
+    }
+
+    /// Sets what answers the requests of the cluster. Only the first call has an effect.
+    pub fn set_responder(&self, responder: Arc<dyn Responder>) {
+        drop(self.responder.responder.set(responder));
     }
 
     /// Returns the messages about rule bundles.
@@ -185,6 +212,7 @@ pub fn start(config: UplinkConfig, fallback: Option<Fallback>) -> Result<UplinkH
         status: worker.status(),
         bundles: worker.bundles(),
         certificate: Certificate::new(credentials.clone(), &config),
+        responder: SharedResponder::default(),
     };
 
     let renewal = Renewal {
@@ -200,6 +228,7 @@ pub fn start(config: UplinkConfig, fallback: Option<Fallback>) -> Result<UplinkH
         join: config.join,
         is_refused: false,
         server_name: config.server_name,
+        responder: handle.responder.clone(),
         inbox: connection_inbox,
         worker: handle.commands.downgrade(),
     };

@@ -16,6 +16,8 @@ pub(super) enum WorkerCommand {
     AppendCritical(Vec<Alert>),
     /// Set the content of the next heartbeats.
     Report(NodeReport),
+    /// Send entries of the journal after the alerts that are pending now.
+    SendActivity(PendingActivity),
     Connection {
         attempt: Attempt,
         event: ConnectionEvent,
@@ -28,6 +30,18 @@ pub(super) enum WorkerCommand {
     },
     /// Announce a clean shutdown to the cluster and do not connect again.
     Goodbye(oneshot::Sender<()>),
+}
+
+/// A message of the journal that waits for its turn, or for the answer of the cluster. The journal
+/// keeps the entries until it has that answer, so they need no place in the spool.
+#[derive(Debug)]
+pub(super) struct PendingActivity {
+    pub(super) message: v1::Activity,
+    pub(super) answer: oneshot::Sender<v1::activity_ack::Outcome>,
+    /// How many alerts must have been acked or dropped before the message is sent. The worker sets it.
+    pub(super) after_alerts: u64,
+    /// The connection on which the message was sent. A later connection sends it again.
+    pub(super) sent_on: Option<Attempt>,
 }
 
 /// A message from the worker to the connection.

@@ -17,6 +17,7 @@ mod messages;
 mod metrics;
 mod node_addresses;
 mod renewal;
+mod responder;
 pub mod spool;
 mod state_machine;
 #[cfg(test)]
@@ -28,5 +29,6 @@ pub use fallback::Fallback;
 pub use handle::{StartError, UplinkHandle, start};
 pub use join::{has_certificate, is_refused, join};
 pub use metrics::{ConnectionState, NodeReport, UplinkMetrics, UplinkStatus};
+pub use responder::Responder;
 pub use spool::SpoolOptions;
 pub use worker::BundleExchange;

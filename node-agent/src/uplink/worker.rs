@@ -12,7 +12,9 @@ use tokio::sync::{mpsc, oneshot, watch};
 use super::config::UplinkConfig;
 use super::fallback::Fallback;
 use super::members::KnownMembers;
-use super::messages::{Attempt, ConnectionCommand, ConnectionEvent, WorkerCommand};
+use super::messages::{
+    Attempt, ConnectionCommand, ConnectionEvent, PendingActivity, WorkerCommand,
+};
 use super::metrics::{ConnectionState, NodeReport, UplinkStatus};
 use super::node_addresses::NodeAddresses;
 use super::spool::{Batch, BatchLimits, Spool, StreamId};
@@ -80,6 +82,7 @@ pub(super) struct Worker {
     counters: Counters,
     attempt: Attempt,
     report: NodeReport,
+    activity: Option<PendingActivity>,
     node_addresses: NodeAddresses,
     bundles: BundleExchange,
     bundle_status: watch::Receiver<Option<v1::BundleStatus>>,
@@ -143,6 +146,7 @@ impl Worker {
             counters,
             attempt: Attempt(0),
             report: NodeReport::default(),
+            activity: None,
             node_addresses: NodeAddresses::default(),
             bundle_status: bundles.status.subscribe(),
             bundles,
@@ -189,6 +193,7 @@ impl Worker {
                 self.apply(Input::StatusChanged, now);
             }
             self.send_all(now);
+            self.send_activity();
             if let Some(fallback) = &mut self.fallback {
                 fallback.tick(&mut self.spool, now);
             }
@@ -245,6 +250,7 @@ impl Worker {
                 self.spool.append(&alerts, now);
             }
             WorkerCommand::Report(report) => self.report = report,
+            WorkerCommand::SendActivity(activity) => self.queue_activity(activity),
             WorkerCommand::Connection { attempt, event } if attempt == self.attempt => {
                 self.handle_event(event, now)
             }
@@ -366,6 +372,15 @@ impl Worker {
                 self.send_rules();
                 None
             }
+            forward_response::Kind::ActivityAck(ack) => {
+                let attempt = Some(self.attempt);
+                let activity = self.activity.take_if(|it| it.sent_on == attempt)?;
+                // The journal may have stopped.
+                activity.answer.send(ack.outcome()).unwrap_or_default();
+                None
+            }
+            // The connection answers requests itself.
+            forward_response::Kind::Request(_) => None,
         }
     }
 
@@ -443,6 +458,38 @@ impl Worker {
             if !self.apply(Input::Tick { unsent }, now) {
                 return;
             }
+        }
+    }
+
+    /// Puts activity behind all alerts that have come so far. So it never arrives before the alert that
+    /// begins its incident, and yet a steady stream of alerts cannot hold it back for ever.
+    fn queue_activity(&mut self, mut activity: PendingActivity) {
+        for _ in 0..self.bulk.len() {
+            self.append_bulk(1);
+        }
+        let counts = self.spool.counts();
+        activity.after_alerts = counts.recovered + counts.spooled;
+        self.activity = Some(activity);
+    }
+
+    /// Sends the queued activity if it is its turn.
+    fn send_activity(&mut self) {
+        let Some(activity) = &mut self.activity else {
+            return;
+        };
+        let is_connected = matches!(self.counters.connection, ConnectionState::Connected { .. })
+            && !self.is_superseded
+            && !self.has_said_goodbye;
+        let counts = self.spool.counts();
+        let settled = (counts.recovered + counts.spooled).saturating_sub(counts.pending);
+
+        if is_connected
+            && settled >= activity.after_alerts
+            && activity.sent_on != Some(self.attempt)
+        {
+            activity.sent_on = Some(self.attempt);
+            let message = activity.message.clone();
+            self.request(forward_request::Kind::Activity(message));
         }
     }
 

@@ -14,6 +14,7 @@
 #![warn(missing_docs)]
 
 mod accounts;
+mod activity;
 mod agents;
 mod alerts;
 mod bundles;
@@ -36,6 +37,10 @@ pub use accounts::{
     LinkLogin, Login, LoginMethod, LoginOptions, NewToken, NewUser, OidcIdentity, PasswordChange,
     PasswordLink, PasswordReset, Role, Secret, Session, Token, TokenAdded, Tokens, User,
     UserChange, Users,
+};
+pub use activity::{
+    Activity, ActivityMatch, ActivitySearch, Cleanup, CleanupKind, Command, Indicator,
+    IndicatorKind, MissingHost, NewActivitySearch, RunningProcess, RunningProcesses, SearchedHost,
 };
 pub use agents::{
     Agent, AgentAdded, AgentState, AgentToken, AgentTokens, Agents, NewAgent, NewAgentToken,

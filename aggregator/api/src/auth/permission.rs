@@ -2,8 +2,7 @@
 
 use tiercel_tls::ClientRole;
 
-/// What a route requires. Everything except `Public` and `Read` changes something and is in the
-/// audit log.
+/// What a route requires. Everything except `Public` and `Read` is in the audit log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Permission {
     /// The route needs no authentication, as for a login.
@@ -16,6 +15,8 @@ pub(crate) enum Permission {
     Silence,
     /// Decide about incidents, and write notes.
     Acknowledge,
+    /// Search the journals of all agents.
+    SearchActivity,
     /// Add alerts, as agents do.
     AddAlerts,
     /// Resend or discard notifications, retry them, and test receivers.
@@ -51,6 +52,7 @@ const ADDED: [(ClientRole, &[Permission]); 3] = [
         &[
             Permission::Silence,
             Permission::Acknowledge,
+            Permission::SearchActivity,
             Permission::AddAlerts,
             Permission::ManageNotifications,
         ],
@@ -88,6 +90,7 @@ impl Permission {
             Self::ManageOwnAccount => "manage_own_account",
             Self::Silence => "silence",
             Self::Acknowledge => "acknowledge",
+            Self::SearchActivity => "search_activity",
             Self::AddAlerts => "add_alerts",
             Self::ManageNotifications => "manage_notifications",
             Self::ManageUsers => "manage_users",

@@ -1,6 +1,7 @@
 //! What the API needs from the node that runs it.
 
 pub(crate) mod agent_ca;
+pub(crate) mod agents;
 pub(crate) mod cluster;
 pub(crate) mod inputs;
 pub(crate) mod kubernetes;

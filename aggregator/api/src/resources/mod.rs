@@ -1,5 +1,6 @@
 //! Code that several handlers share to read, show or change the resources of the API.
 
+pub(crate) mod activity;
 pub(crate) mod alerts;
 pub(crate) mod audit;
 pub(crate) mod components;

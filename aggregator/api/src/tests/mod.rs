@@ -136,6 +136,7 @@ impl TestServer {
             node_name: "aggregator-1".into(),
             view: cluster.clone(),
             operations: cluster.clone(),
+            agents: cluster.clone(),
             backend: history.backend(),
             history: history.clone(),
             config: CurrentConfig::from(SharedConfig {
@@ -1924,6 +1925,7 @@ async fn every_route_requires_its_permission() {
             }
             Permission::Silence
             | Permission::Acknowledge
+            | Permission::SearchActivity
             | Permission::AddAlerts
             | Permission::ManageNotifications => ClientRole::Analyst,
             Permission::ManageUsers

@@ -2,6 +2,7 @@
 //! other: shared code is in `resources`.
 
 pub(crate) mod action_links;
+pub(crate) mod activity;
 pub(crate) mod agent_tokens;
 pub(crate) mod agents;
 pub(crate) mod alerts;

@@ -21,9 +21,11 @@ impl Members for Others {
     }
 
     async fn ask(&self, node: u64, request: Bytes) -> Result<Bytes, String> {
-        let mut response =
-            crate::replica::respond(self.stores[&node].as_ref().ok_or("it is down")?, &request)?
-                .to_vec();
+        let mut response = crate::replica::respond(
+            &[self.stores[&node].as_ref().ok_or("it is down")?],
+            &request,
+        )?
+        .to_vec();
         *response.last_mut().unwrap() ^= u8::from(self.flips_a_bit);
         Ok(response.into())
     }

@@ -114,6 +114,8 @@ struct EntryOutput {
     reply: Reply,
     /// The accepted alerts, for the history.
     records: Vec<Record>,
+    /// The activity of incidents, for the history too.
+    activity: Vec<Record>,
     /// Whether the entry has made a notification pending.
     has_pending: bool,
 }
@@ -123,6 +125,7 @@ impl EntryOutput {
         Self {
             reply,
             records: Vec::new(),
+            activity: Vec::new(),
             has_pending: false,
         }
     }
@@ -161,7 +164,7 @@ impl StateMachine {
         };
 
         // The history (the sink) will not receive the alerts that the snapshot already covers.
-        sink.skip_to(cursor_after(&applied.state, applied.last));
+        applied.skip_in(&*sink);
 
         let shared = SharedState {
             applied: Arc::new(RwLock::new(applied)),
@@ -238,6 +241,7 @@ impl StateMachine {
         for effect in result.effects {
             match effect {
                 Effect::Record(record) => output.records.push(record),
+                Effect::RecordActivity(record) => output.activity.push(record),
                 Effect::NotificationPending { .. } => output.has_pending = true,
             }
         }
@@ -252,6 +256,16 @@ impl Applied {
             last: meta.last_log_id,
             membership: meta.last_membership.clone(),
         }
+    }
+
+    /// Tells a sink that it will not receive the alerts and the activity of the applied entries.
+    fn skip_in(&self, sink: &dyn AlertSink) {
+        let latest = cursor_after(&self.state, self.last);
+        sink.skip_to(latest);
+        sink.skip_activity_to(ArchiveCursor {
+            number: self.state.counters().activity,
+            ..latest
+        });
     }
 }
 
@@ -296,6 +310,9 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
             let output = self.apply_one(entry)?;
             if !output.records.is_empty() {
                 self.shared.sink.record(log_index, output.records);
+            }
+            if !output.activity.is_empty() {
+                self.shared.sink.record_activity(log_index, output.activity);
             }
             has_pending |= output.has_pending;
             replies.push(output.reply);
@@ -348,9 +365,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
 
         // The history (the sink) will not receive the alerts that the snapshot covers.
         let applied = Applied::from(meta, contents.state);
-        self.shared
-            .sink
-            .skip_to(cursor_after(&applied.state, applied.last));
+        applied.skip_in(&*self.shared.sink);
         *self.shared.write() = applied;
         replace_if_newer(&self.current, meta, &file);
 

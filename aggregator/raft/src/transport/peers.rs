@@ -215,6 +215,22 @@ impl Peers {
         .await
     }
 
+    pub(crate) async fn ask_agents(
+        &self,
+        node: NodeId,
+        member: &Member,
+        request: Bytes,
+        deadline: Duration,
+    ) -> Result<Result<Bytes, String>, WireError> {
+        let body = self.local_node.seal(node, member, &request)?;
+
+        // The answers can be as large as blocks of the history, and must not delay a vote either.
+        let mut client = self
+            .shared_client(&member.raft, Traffic::History)
+            .map_err(unavailable)?;
+        call(deadline, body, |request| client.ask_agents(request)).await
+    }
+
     /// Requests the status of the node at this address, and measures the round-trip time.
     pub(crate) async fn probe(
         &self,

@@ -58,7 +58,7 @@ impl State {
         copy.take_alert(placeholder_id, alert.clone(), policy, &mut effects);
         let record = effects.into_iter().find_map(|effect| match effect {
             Effect::Record(record) => Some(record),
-            Effect::NotificationPending { .. } => None,
+            Effect::RecordActivity(_) | Effect::NotificationPending { .. } => None,
         });
         let record = record.expect("an accepted alert has a record");
 

@@ -1,6 +1,7 @@
 //! The replicated state: accepted alerts, incidents, pending notifications, and everything that
 //! decides about them.
 
+mod activity;
 mod cancel;
 mod content;
 mod converse;
@@ -510,6 +511,14 @@ impl State {
                 }
                 BatchReply::Accepted {
                     through: Sequence(self.direct_through),
+                }
+            }
+            Numbering::Activity => {
+                for item in batch.items {
+                    self.take_activity(item, effects);
+                }
+                BatchReply::Accepted {
+                    through: Sequence(self.counters.activity),
                 }
             }
         }

@@ -602,6 +602,7 @@ fn describe(applied: &Applied, output: &mut String) {
                 )
                 .unwrap();
             }
+            Effect::RecordActivity(_) => unreachable!("these scripts send no activity"),
             Effect::NotificationPending { receiver } => {
                 writeln!(output, "  enqueued for {receiver}").unwrap()
             }

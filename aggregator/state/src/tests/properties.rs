@@ -253,7 +253,7 @@ proptest! {
         let applied = state.apply(admit(now, vec![Batch { numbering: Numbering::Direct, items: vec![Item::Alert(alert.clone())] }]));
         let record = applied.effects.iter().find_map(|effect| match effect {
             Effect::Record(record) => Some(record),
-            Effect::NotificationPending { .. } => None,
+            Effect::RecordActivity(_) | Effect::NotificationPending { .. } => None,
         });
         let (id, outcome) = (record.unwrap().id, &record.unwrap().outcome);
         prop_assert_eq!(&predicted.outcome, outcome);

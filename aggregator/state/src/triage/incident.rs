@@ -148,6 +148,11 @@ impl Incident {
                 .any(|entry| matches!(entry.event, IncidentEvent::Decided { .. }))
     }
 
+    /// Returns whether a sender is among the first ones that have added an alert.
+    pub(crate) fn lists(&self, sender: &Sender) -> bool {
+        self.contributors.iter().any(|it| it.sender == *sender)
+    }
+
     /// Returns the number of findings.
     pub fn findings_len(&self) -> u64 {
         self.rules.iter().map(|rule| rule.findings).sum()

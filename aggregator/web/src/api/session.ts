@@ -6,6 +6,7 @@ import type { Session } from "./types";
 export type Permission =
   | "silence"
   | "acknowledge"
+  | "search_activity"
   | "manage_notifications"
   | "manage_agents"
   | "manage_members"
@@ -37,7 +38,9 @@ export function may(permission: Permission): boolean {
 /** Returns the tooltip for an action that the user may not perform, or `undefined` if allowed. */
 export function missingPermission(permission: Permission): string | undefined {
   if (may(permission)) return undefined;
-  const role = ["silence", "acknowledge", "manage_notifications"].includes(permission)
+  const role = ["silence", "acknowledge", "search_activity", "manage_notifications"].includes(
+    permission,
+  )
     ? "analyst"
     : "admin";
   return `Requires the role ${role}. You have the role ${session.value?.role ?? "viewer"}.`;

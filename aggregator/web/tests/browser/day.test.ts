@@ -99,15 +99,18 @@ describe.skipIf(process.env.TIERCEL_BENCH)("a day", () => {
       name: webShell,
       picture: "web-shell",
       origin: /Entry point\s+apache2, CGI program lookup, as www-data/,
-      touched: [/\/tmp\/update first seen, only here/, /10.77.0.12:22 first seen, only here/],
+      touched: [
+        /\/tmp\/update in no earlier alert, no alert elsewhere/,
+        /10.77.0.12:22 in no earlier alert, no alert elsewhere/,
+      ],
     },
     {
       name: login,
       picture: "stolen-key",
       origin: /Entry point\s+Login of alice from 198.51.100.30 on app-\d+, as root/,
       touched: [
-        /ld.so.preload written, first seen, only here/,
-        new RegExp(`wtmp written, (first seen, later|since .*,) also on ${db}`),
+        /ld.so.preload written, in no earlier alert, no alert elsewhere/,
+        new RegExp(`wtmp written, (in no earlier alert, later|since .*,) also on ${db}`),
         /\/etc\/shadow .*also on .* and in shop\/checkout/,
       ],
     },
@@ -116,7 +119,7 @@ describe.skipIf(process.env.TIERCEL_BENCH)("a day", () => {
       picture: "miner",
       origin: /Entry point\s+sh, as app, in pod checkout-/,
       touched: [
-        /198.51.100.7:4444 first seen, only here/,
+        /198.51.100.7:4444 in no earlier alert, no alert elsewhere/,
         new RegExp(`/usr/bin/cat .*also on ${quietHost}`),
       ],
     },
@@ -124,7 +127,7 @@ describe.skipIf(process.env.TIERCEL_BENCH)("a day", () => {
       name: quietLogin,
       picture: "quiet",
       origin: /Entry point\s+Login of deploy from 198.51.100.40 on web-\d+, as root/,
-      touched: [/deploy\/.ssh\/authorized_keys written, first seen, only here/],
+      touched: [/deploy\/.ssh\/authorized_keys written, in no earlier alert, no alert elsewhere/],
     },
   ])(
     "one click says how $name began, who did it, and what it touched",
@@ -157,8 +160,7 @@ describe.skipIf(process.env.TIERCEL_BENCH)("a day", () => {
     expect(await page.locator(".tree .alerted").innerText()).toContain("uname -a");
     await page.locator(".tree").getByRole("link", { name: "Downloaded file run" }).click();
     expect(await page.locator(".entries .marked").allInnerTexts()).toEqual([
-      expect.stringMatching(/Downloaded file run.*update 0/s),
-      expect.stringMatching(/Program run from a scratch directory.*update 0/s),
+      expect.stringMatching(/Downloaded file run.*Program run from a scratch directory.*update 0/s),
     ]);
   });
 

@@ -6,17 +6,20 @@ use anyhow::{Context as _, bail, ensure};
 use clap::Args;
 use tiercel_cli::escape_controls;
 use tiercel_rest::{
-    Classification, Decided, DecisionAction, Incident, IncidentStatus, Incidents, NewDecision,
-    NewSilence, NewSilenceProposal, SeenIncident, SilenceAdded, SilenceProposal,
+    Classification, Decided, DecisionAction, Incident, IncidentStatus, Incidents, MissingHost,
+    NewDecision, NewSilence, NewSilenceProposal, SeenIncident, SilenceAdded, SilenceProposal,
 };
 
-use super::INCIDENTS;
+use super::{INCIDENTS, activity};
 use crate::client::Client;
 use crate::commands::silences::{SILENCES, format_end};
 use crate::output::{Output, message, warn};
 
 /// Limit for the incidents of one decision, as on the server.
 const DECIDED_MAX: usize = 1_000;
+
+/// Limit for the incidents of a decision whose running processes are checked.
+const CHECKED_MAX: usize = 10;
 
 #[derive(Debug, Args)]
 pub(crate) struct DecisionArguments {
@@ -149,6 +152,24 @@ pub(super) async fn send(
     Ok(())
 }
 
+/// Warns of each process that has alerted and still runs, and of each host that cannot be asked. A check
+/// that fails prevents no decision.
+async fn warn_of_running_processes(client: &Client, decision: &NewDecision) {
+    for seen in decision.incidents.iter().take(CHECKED_MAX) {
+        let Ok(running) = activity::running(client, &seen.id).await else {
+            continue;
+        };
+        // If not all alerts are known, any process may have alerted.
+        let processes = running.processes.iter();
+        for process in processes.filter(|it| it.alerted || !running.knows_all_alerts) {
+            warn(&[format!("still running: {}", activity::describe(process))]);
+        }
+        for MissingHost { hostname, reason } in &running.missing {
+            warn(&[format!("processes may still run on {hostname}: {reason}")]);
+        }
+    }
+}
+
 /// Resolves incidents, and silences their rules if that was requested.
 pub(super) async fn resolve(
     client: &Client,
@@ -163,6 +184,8 @@ pub(super) async fn resolve(
         .prepare(client, DecisionAction::Resolve)
         .await?;
     decision.classification = Some(classification);
+    warn_of_running_processes(client, &decision).await;
+
     let Some(duration) = arguments.silence else {
         return send(client, &decision, output).await;
     };

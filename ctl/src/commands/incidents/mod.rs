@@ -1,11 +1,10 @@
 //! `incidents ...`.
 
+mod activity;
 mod decide;
 
 use clap::{Args, Subcommand};
-use tiercel_rest::{
-    DecisionAction, Incident, IncidentDetails, Incidents, Queue, QueueRow, TimelineEntry,
-};
+use tiercel_rest::{DecisionAction, Incident, IncidentDetails, Incidents, Queue, QueueRow};
 
 use self::decide::{DecisionArguments, ResolveArguments};
 use crate::client::{Client, query};
@@ -23,7 +22,7 @@ pub(crate) enum IncidentsCommand {
     Queue(QueueArguments),
     /// List present and past incidents, the latest first.
     List(ListArguments),
-    /// Show an incident with its log, its related incidents and its timeline.
+    /// Show an incident: its commands and alerts, what still runs, and what to look for and clean up.
     Show(Selection),
     /// Acknowledge incidents: their known findings trigger no more notifications, but a new finding
     /// opens an incident again.
@@ -296,11 +295,20 @@ fn status(incident: &Incident) -> String {
 async fn show(client: &Client, selection: &Selection, output: &mut Output) -> anyhow::Result<()> {
     let details: IncidentDetails = client.get(&selection.path(), &[]).await?;
     warn(details.missing.as_slice());
-    output.document(&details, report)
+
+    // An agent that cannot be asked must not hide the incident.
+    let mut running = Vec::new();
+    if !output.is_data() {
+        running = match activity::running(client, &details.incident.id).await {
+            Ok(running) => activity::running_lines(&running),
+            Err(error) => vec![format!("not known: {error:#}")],
+        };
+    }
+    output.document(&details, |details| report(details, running))
 }
 
-/// Formats the summary, the timeline, the advice, the related incidents and the log of an incident.
-fn report(details: &IncidentDetails) -> Vec<String> {
+/// Formats an incident. `running` are the lines about its running processes.
+fn report(details: &IncidentDetails, running: Vec<String>) -> Vec<String> {
     let incident = &details.incident;
     let mut lines = vec![
         format!("{}: {}", incident.priority, incident.name),
@@ -312,7 +320,21 @@ fn report(details: &IncidentDetails) -> Vec<String> {
     }
 
     lines.push(String::new());
-    lines.extend(timeline_table(&details.timeline).lines());
+    lines.extend(activity::timeline(details).lines());
+
+    let activity = &details.activity;
+    add_section(&mut lines, "Not known", activity.gaps.clone());
+    add_section(&mut lines, "Still running", running);
+    add_section(
+        &mut lines,
+        "What to look for",
+        activity::indicator_lines(activity),
+    );
+    add_section(
+        &mut lines,
+        "What to clean up",
+        activity::cleanup_lines(activity),
+    );
 
     let advice = details
         .advice
@@ -350,24 +372,6 @@ fn add_section(lines: &mut Vec<String>, title: &str, items: Vec<String>) {
         lines.extend([String::new(), format!("{title}:")]);
         lines.extend(items.into_iter().map(|item| format!("  {item}")));
     }
-}
-
-fn timeline_table(timeline: &[TimelineEntry]) -> Table {
-    /// Length of an RFC 3339 time without the fraction of a second and the zone.
-    const TIME_CHARS: usize = "2026-01-01T00:00:00".len();
-
-    let mut table = Table::new(&["TIME", "PRIORITY", "ALERTS", "RULE", "USER", "ACTIVITY"]);
-    for entry in timeline {
-        table.row(&[
-            entry.alert.time.get(..TIME_CHARS).unwrap_or_default(),
-            entry.alert.priority.as_str(),
-            &entry.alerts.to_string(),
-            &entry.alert.rule,
-            &optional(entry.user.as_ref()),
-            &entry.activity,
-        ]);
-    }
-    table
 }
 
 /// Writes the report about an incident as Markdown, or its alerts as NDJSON, to standard output.
@@ -436,7 +440,7 @@ mod tests {
             "Status: resolved as true_positive, assigned to ada",
             "Entry point: apache2, CGI program lookup, as www-data",
             "",
-            "TIME  PRIORITY  ALERTS  RULE  USER  ACTIVITY",
+            "TIME  USER  COMMAND",
             "",
             "Related incidents:",
             "  b-1-1-2  db-1 (open): a login that came from web-1",
@@ -446,7 +450,7 @@ mod tests {
             "  2026-11-23T10:00:00.000Z  pager was notified",
             "  2026-11-23T10:30:00.000Z  ada resolved it as an attack: reinstalled",
         ];
-        assert_eq!(report(&details.unwrap()), expected);
+        assert_eq!(report(&details.unwrap(), Vec::new()), expected);
     }
 
     #[test]

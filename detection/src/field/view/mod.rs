@@ -17,7 +17,7 @@ mod render;
 
 pub use event_view::EventView;
 pub(crate) use generic::{CREATE, CREATED, MODE_EXECUTE, READ, TEMPORARY, WRITE, result_text};
-pub(crate) use origin::origin_value;
+pub use origin::origin_value;
 
 use tiercel_alert::Timestamp;
 
@@ -172,7 +172,10 @@ impl Fields for EventView<'_> {
             Class::Event => generic::value(*self, field),
             Class::Process => process::value(*self, field),
             Class::User | Class::Group => process::account(*self, field.id),
-            Class::Origin => origin_value(self.event, field.id),
+            Class::Origin => {
+                let open_logins = self.event.context.open_logins.as_deref();
+                origin_value(&self.event.process, open_logins, field.id)
+            }
             Class::Descriptor => descriptor::value(*self, field),
             Class::Dns => dns::value(self.event.dns.as_deref()?, field.id),
             Class::Indicator => on_demand::indicator(self.event, field.id),

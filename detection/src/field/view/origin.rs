@@ -2,16 +2,20 @@
 
 use super::super::{FieldId, Value};
 use crate::event::cgroup::is_managed_by_user;
-use crate::event::{Event, Origin, Process, User};
+use crate::event::{Origin, Process, User};
 
 /// Returns the value of a field `origin.*`. Processes in containers have none of these fields,
 /// unless a user has started the container without root: that user could name it like any other.
+/// `open_logins` is [`EventContext::open_logins`](crate::event::EventContext::open_logins).
 #[expect(
     clippy::wildcard_enum_match_arm,
     reason = "the other fields belong to other classes"
 )]
-pub(crate) fn origin_value(event: &Event, id: FieldId) -> Option<Value<'_>> {
-    let process = &*event.process;
+pub fn origin_value<'a>(
+    process: &'a Process,
+    open_logins: Option<&'a str>,
+    id: FieldId,
+) -> Option<Value<'a>> {
     if process.container.is_some() && !is_managed_by_user(&process.cgroup) {
         return None;
     }
@@ -20,7 +24,7 @@ pub(crate) fn origin_value(event: &Event, id: FieldId) -> Option<Value<'_>> {
     match id {
         FieldId::OriginKind => Some(Value::text(origin.kind())),
         FieldId::OriginUser => Some(user_name(origin.user()?, process)),
-        FieldId::OriginAddress => address(origin, event).map(Value::text),
+        FieldId::OriginAddress => address(origin, open_logins).map(Value::text),
         FieldId::OriginName => Some(Value::text(origin.name()?)),
         FieldId::OriginEntry => Some(Value::text(origin.entry()?)),
         _ => None,
@@ -40,10 +44,10 @@ fn user_name<'a>(user: &'a User, process: &'a Process) -> Value<'a> {
     }
 }
 
-fn address<'a>(origin: &'a Origin, event: &'a Event) -> Option<&'a str> {
+fn address<'a>(origin: &'a Origin, open_logins: Option<&'a str>) -> Option<&'a str> {
     match origin {
         Origin::RemoteLogin { connection, .. } => Some(&connection.address),
-        Origin::SharedSession { .. } => event.context.open_logins.as_deref(),
+        Origin::SharedSession { .. } => open_logins,
         Origin::LocalLogin { .. } | Origin::Job { .. } | Origin::Service { .. } => None,
     }
 }

@@ -71,9 +71,14 @@ impl RequiredSyscalls {
     /// Returns the system calls that the rules need, with filters that exclude those that no rule
     /// can match.
     pub fn for_rules(rules: &RuleSet) -> Self {
+        Self::for_rules_and(rules, KindSet::EMPTY)
+    }
+
+    /// Like [`Self::for_rules`], and all calls of the `unfiltered` event types in addition.
+    pub fn for_rules_and(rules: &RuleSet, unfiltered: KindSet) -> Self {
         // `streams` says whether a rule reads a field about stdin, stdout or stderr.
         let streams = rules.reads(FieldId::is_about_streams);
-        let mut required = rules.required_kinds();
+        let mut required = rules.required_kinds().union(unfiltered);
         if streams {
             // The dup calls can replace a standard stream.
             for call in CALLS
@@ -85,11 +90,11 @@ impl RequiredSyscalls {
         }
         let calls = Self::for_kinds(&required);
 
-        // Two kinds of calls must not be filtered: those that update the process table (`state`),
+        // Two further kinds of calls must not be filtered: those that update the process table (`state`),
         // and those whose path is compared between their start and their end.
         let filterable = calls.calls().filter(|call| {
             let compares_paths = calls.compared && call.is_compared();
-            !call.state && !compares_paths
+            !call.state && !compares_paths && !unfiltered.contains(call.kind)
         });
         let filters = Arc::new(SyscallFilters::new(filterable, rules));
 

@@ -233,6 +233,13 @@ impl Enricher {
         self.processes.iter()
     }
 
+    /// Returns the running processes, without those outside of a process tree that is the scope.
+    pub fn processes_in_scope(&self) -> Vec<Arc<Process>> {
+        let ids = self.processes.ids().filter(|id| self.is_in_scope(*id));
+        ids.filter_map(|id| self.processes.get(id).cloned())
+            .collect()
+    }
+
     /// Returns the counters of containers and of requests to their runtimes.
     pub fn container_counts(&self) -> (TableCounts, LookupCounts) {
         (self.containers.counts(), self.host.lookup_counts())

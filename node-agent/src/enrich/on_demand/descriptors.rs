@@ -17,6 +17,9 @@ const DESCRIPTORS_MAX: usize = 4096;
 /// The descriptors in which an SSH server has its connection: it opens few files before it.
 const FIRST_DESCRIPTORS: std::ops::Range<u32> = 0..16;
 
+/// Limit for the sockets of a process that are named. Each name takes a pass over a table of sockets.
+const NAMED_SOCKETS_MAX: usize = 8;
+
 /// Returns the number of open file descriptors.
 pub(super) fn count(directory: &Path) -> Option<u64> {
     Some(fs::read_dir(directory.join("fd")).ok()?.count() as u64)
@@ -65,6 +68,35 @@ pub(super) fn remote_address(directory: &Path) -> Option<IpAddr> {
         }
     }
     None
+}
+
+/// Returns the different names of the first IP sockets.
+pub(super) fn ip_sockets(directory: &Path) -> Vec<String> {
+    let entries = fs::read_dir(directory.join("fd")).into_iter().flatten();
+    let numbers = entries.filter_map(|entry| entry.ok()?.file_name().to_str()?.parse().ok());
+
+    let mut inodes = Vec::new();
+    let mut names = Vec::new();
+    for number in numbers.take(DESCRIPTORS_MAX) {
+        let target = link(directory, number).unwrap_or_default();
+        let Some(inode) = socket_inode(&target).map(str::to_owned) else {
+            continue;
+        };
+        let kind = kind_of(directory, number, &target);
+        if !matches!(kind, FdKind::Ipv4 | FdKind::Ipv6) || inodes.contains(&inode) {
+            continue;
+        }
+
+        names.push(sockets::name(directory, kind, &inode));
+        inodes.push(inode);
+        if inodes.len() >= NAMED_SOCKETS_MAX {
+            break;
+        }
+    }
+
+    // A socket that is neither bound nor connected has no name.
+    names.retain(|name| !name.is_empty());
+    names
 }
 
 fn socket_inode(target: &str) -> Option<&str> {

@@ -16,15 +16,16 @@ use arc_swap::ArcSwap;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tiercel_alert::Text;
-use tiercel_detection::event::{Event, FdKind, HashedFile, HostState, IndicatorMatch, Resources};
+use tiercel_detection::event::{
+    Event, FdKind, HashedFile, HostState, IndicatorMatch, ProcessKey, Resources,
+};
 use tiercel_detection::indicators::Indicators;
 
 use super::process::ticks_of;
 use crate::helper::Lookup;
-use hashes::Hashes;
 use names::HostNames;
 
-pub use hashes::Sha256;
+pub use hashes::{Hashes, Sha256};
 
 /// The ID of a process, and its start in nanoseconds since boot.
 type Instance = (u32, u64);
@@ -147,6 +148,22 @@ fn look_up<Q: Serialize, A: DeserializeOwned>(
 
 fn instance(event: &Event) -> Instance {
     (event.process.key.pid, event.process.key.started_boot_ns)
+}
+
+/// Returns whether a process exists and has not exited. This reads `/proc` without a deadline, so the
+/// threads that events pass must not call it.
+pub fn is_running(process: ProcessKey) -> bool {
+    let directory = directory_of((process.pid, process.started_boot_ns));
+    let stat = directory.and_then(|directory| resources::stat(&directory));
+
+    // A process whose first thread has exited looks like a zombie, although its other threads run.
+    stat.is_some_and(|stat| stat.state != 'Z' || stat.num_threads > 1)
+}
+
+/// Returns the names of the first IP sockets of a process. Like [`is_running`], this has no deadline.
+pub fn ip_sockets(process: ProcessKey) -> Vec<String> {
+    let directory = directory_of((process.pid, process.started_boot_ns));
+    directory.map_or_else(Vec::new, |directory| descriptors::ip_sockets(&directory))
 }
 
 /// Returns the directory of a process in `/proc`; `None` if it has exited.

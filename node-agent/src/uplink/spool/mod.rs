@@ -24,7 +24,7 @@ mod eviction;
 mod fallback_cursor;
 mod lock;
 mod reader;
-mod record;
+pub(crate) mod record;
 mod recovery;
 mod segment;
 mod skipped_ranges;

@@ -1,5 +1,5 @@
 //! The format of an alert in a segment, and the search for the next valid record after a damaged
-//! one.
+//! one. The journal has the same records, with blocks of entries as their payload.
 //!
 //! ```text
 //! length u32 | crc32 u32 | sequence u64 | payload        (little endian; the checksum covers everything else)
@@ -8,28 +8,28 @@
 use tiercel_proto::Sequence;
 
 /// Size of the fields before the payload.
-pub(super) const HEADER_BYTES: usize = 16;
+pub(crate) const HEADER_BYTES: usize = 16;
 
 /// Largest payload: alerts are truncated to this size.
-pub(super) const PAYLOAD_BYTES_MAX: usize = tiercel_proto::ALERT_BYTES_MAX;
+pub(crate) const PAYLOAD_BYTES_MAX: usize = tiercel_proto::ALERT_BYTES_MAX;
 
 /// A valid record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Record<'a> {
-    pub(super) sequence: Sequence,
-    pub(super) payload: &'a [u8],
+pub(crate) struct Record<'a> {
+    pub(crate) sequence: Sequence,
+    pub(crate) payload: &'a [u8],
 }
 
 impl Record<'_> {
     /// Returns the size on disk.
-    pub(super) fn length(&self) -> usize {
+    pub(crate) fn length(&self) -> usize {
         HEADER_BYTES + self.payload.len()
     }
 }
 
 /// The result of reading a record.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum Parsed<'a> {
+pub(crate) enum Parsed<'a> {
     /// A valid record.
     Record(Record<'a>),
     /// The bytes end within the record. The record has `needed` bytes, if its length field is
@@ -40,7 +40,7 @@ pub(super) enum Parsed<'a> {
 }
 
 /// Appends a record to the buffer.
-pub(super) fn encode(sequence: Sequence, payload: &[u8], buffer: &mut Vec<u8>) {
+pub(crate) fn encode(sequence: Sequence, payload: &[u8], buffer: &mut Vec<u8>) {
     let length = u32::try_from(payload.len()).expect("payloads are limited to PAYLOAD_BYTES_MAX");
     buffer.extend_from_slice(&length.to_le_bytes());
     buffer.extend_from_slice(&checksum(length, sequence.0, payload).to_le_bytes());
@@ -49,7 +49,7 @@ pub(super) fn encode(sequence: Sequence, payload: &[u8], buffer: &mut Vec<u8>) {
 }
 
 /// Reads the record at the start of the bytes.
-pub(super) fn parse(bytes: &[u8]) -> Parsed<'_> {
+pub(crate) fn parse(bytes: &[u8]) -> Parsed<'_> {
     let Some((header, rest)) = bytes.split_first_chunk::<HEADER_BYTES>() else {
         return Parsed::Short {
             needed: HEADER_BYTES,
@@ -82,7 +82,7 @@ pub(super) fn parse(bytes: &[u8]) -> Parsed<'_> {
 /// Searches for the next valid record at or after `from` whose sequence is in the range. Returns
 /// its offset. A checksum is computed only where the sequence is plausible, so the search costs
 /// about one pass over the bytes.
-pub(super) fn find(
+pub(crate) fn find(
     bytes: &[u8],
     from: usize,
     sequences: std::ops::Range<Sequence>,
@@ -106,6 +106,11 @@ pub(super) fn claimed_length(bytes: &[u8]) -> Option<usize> {
         .ok()
         .filter(|length| *length > 0)
         .map(|length| HEADER_BYTES + length)
+}
+
+/// Returns the sequence according to a header, which may be damaged.
+pub(crate) fn claimed_sequence(header: &[u8; HEADER_BYTES]) -> Sequence {
+    Sequence(Header::parse(header).sequence)
 }
 
 /// The fields before the payload, as they are on disk.

@@ -321,7 +321,9 @@ async fn serve(
                 cluster.change(|counts| counts.goodbyes += 1);
                 continue;
             }
-            forward_request::Kind::Rules(_) => continue,
+            forward_request::Kind::Rules(_)
+            | forward_request::Kind::Activity(_)
+            | forward_request::Kind::Response(_) => continue,
             forward_request::Kind::Batch(batch) => batch,
         };
 

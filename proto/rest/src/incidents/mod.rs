@@ -6,6 +6,7 @@ pub(crate) mod queue;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use crate::activity::Activity;
 use crate::alerts::{Alert, Priority};
 use crate::processes::ProcessTree;
 use crate::string_enum::string_enum;
@@ -151,14 +152,17 @@ pub struct IncidentDetails {
     pub advice: Vec<Advice>,
     /// What has happened to the incident apart from its alerts, oldest first.
     pub log: Vec<LogEntry>,
-    /// Incidents that may be part of the same activity. At most 50: first those that a login or an
-    /// address links, then those of the same row.
+    /// Incidents that may be part of the same activity. At most 50: first those that a login, an
+    /// address, a hash or a URL links, then those of the same row.
     pub related: Vec<RelatedIncident>,
     /// Number of related incidents, including those after the first 50.
     pub related_total: usize,
     /// One entry for each finding, sorted by the time of its first event. Only the 200 most severe
     /// findings are included.
     pub timeline: Vec<TimelineEntry>,
+    /// All commands of the origin, with and without alerts, and what follows from them. It is empty with
+    /// the parameter `activity=false`.
+    pub activity: Activity,
     /// The processes in the alerts of the incident.
     pub tree: ProcessTree,
     /// Why the timeline is incomplete. Absent if it is complete.
@@ -226,11 +230,13 @@ string_enum! {
     /// How another incident is related to this one. `login_source`: the other incident is on the
     /// node from which this login came. `login_target`: the other incident is a login that came
     /// from the node of this one. `same_address`: both are logins from the same address.
+    /// `same_indicator`: both have run the same file or used the same URL, and few others have.
     /// `same_row`: both are the same activity in different places.
     pub enum Relation {
         LoginSource = "login_source",
         LoginTarget = "login_target",
         SameAddress = "same_address",
+        SameIndicator = "same_indicator",
         SameRow = "same_row",
     }
 }
@@ -247,6 +253,8 @@ pub struct TimelineEntry {
     pub last_time: String,
     /// What happened: the command, and the file or address.
     pub activity: String,
+    /// The file or the address of the first alert.
+    pub object: Option<String>,
     /// The user of the process, and also the login user if the two differ.
     pub user: Option<String>,
     /// Index of the process of the alert in `tree.processes`.

@@ -23,10 +23,18 @@ const FIELDS: &[&str] = &[
     "fd.name",
     "fs.path.written",
     "fs.path.removed",
+    "fs.path.name",
+    "evt.arg.filename",
     "fd.sip",
 ];
 const PROGRAM_FIELDS: &[&str] = &["proc.exepath", "proc.script"];
-const FILE_FIELDS: &[&str] = &["fd.name", "fs.path.written", "fs.path.removed"];
+const FILE_FIELDS: &[&str] = &[
+    "fd.name",
+    "fs.path.written",
+    "fs.path.removed",
+    "fs.path.name",
+    "evt.arg.filename",
+];
 
 /// Limit for the artifacts of each kind.
 const KIND_MAX: usize = 20;
@@ -133,7 +141,7 @@ fn add_artifacts(alert: &Alert, artifacts: &mut Vec<Artifact>) {
         let Some((kind, value)) = text.and_then(|text| classify(field, text)) else {
             continue;
         };
-        let is_written = field.starts_with("fs.path");
+        let is_written = matches!(field, "fs.path.written" | "fs.path.removed");
 
         let has_room = artifacts.iter().filter(|known| known.kind == kind).count() < KIND_MAX;
         let same = artifacts

@@ -10,7 +10,11 @@ use crate::server::endpoint::{Describe, Operation};
 pub(crate) struct Markdown(String);
 
 impl Markdown {
-    pub(super) fn of(details: &rest::IncidentDetails, artifacts: &rest::Artifacts) -> Self {
+    pub(super) fn of(
+        details: &rest::IncidentDetails,
+        artifacts: &rest::Artifacts,
+        running: &rest::RunningProcesses,
+    ) -> Self {
         let mut lines = summary(details);
         add_section(
             &mut lines,
@@ -25,12 +29,36 @@ impl Markdown {
         add_section(&mut lines, "Related incidents", related_lines(details));
 
         lines.push("\n## Timeline\n".to_owned());
-        lines.push("| Time | Priority | Rule | User | Activity | Alerts |".to_owned());
+        lines.push("| Time | Host | User | Command | What it did | Alerts |".to_owned());
         lines.push("|---|---|---|---|---|---|".to_owned());
-        lines.extend(details.timeline.iter().map(timeline_row));
+        let activity = &details.activity;
+        lines.extend(
+            activity
+                .commands
+                .iter()
+                .map(|it| command_row(it, &details.timeline)),
+        );
+
+        let gaps = activity.gaps.iter().map(|gap| format!("- {}", escape(gap)));
+        add_section(&mut lines, "What is not known", gaps.collect());
+        add_section(&mut lines, "Still running", running_lines(running));
+        add_section(
+            &mut lines,
+            "Indicators",
+            indicator_lines(&activity.indicators),
+        );
+        add_section(
+            &mut lines,
+            "To clean up",
+            activity.cleanup.iter().map(cleanup_line).collect(),
+        );
 
         let artifacts = artifacts.artifacts.iter().map(artifact_line).collect();
-        add_section(&mut lines, "Programs, files and addresses", artifacts);
+        add_section(
+            &mut lines,
+            "Programs, files and addresses in alerts",
+            artifacts,
+        );
         add_section(
             &mut lines,
             "Processes",
@@ -87,15 +115,92 @@ fn add_section(lines: &mut Vec<String>, title: &str, items: Vec<String>) {
     }
 }
 
-fn timeline_row(entry: &rest::TimelineEntry) -> String {
+fn command_row(command: &rest::Command, timeline: &[rest::TimelineEntry]) -> String {
+    let findings = command
+        .findings
+        .iter()
+        .filter_map(|index| timeline.get(*index));
+    let alerts = findings.map(|entry| {
+        let rule = escape(&entry.alert.rule);
+        let object = entry.object.as_deref().filter(|it| !command.names(it));
+        let object = object
+            .map(|it| format!(" → {}", escape(it)))
+            .unwrap_or_default();
+        format!(
+            "**{}: {rule}**{object} ({})",
+            entry.alert.priority, entry.alerts
+        )
+    });
+
     format!(
         "| {} | {} | {} | {} | {} | {} |",
-        entry.alert.time,
-        entry.alert.priority,
-        escape(&entry.alert.rule),
-        escape(entry.user.as_deref().unwrap_or_default()),
-        escape(&entry.activity),
-        entry.alerts
+        command.time,
+        escape(&command.hostname),
+        escape(&command.user),
+        escape(&command.command),
+        escape(&command.details().join("; ")),
+        Vec::from_iter(alerts).join(", ")
+    )
+}
+
+fn running_lines(running: &rest::RunningProcesses) -> Vec<String> {
+    let mut lines = Vec::new();
+    if running.hosts_checked > 0 {
+        lines.push(format!(
+            "Processes at {}: {}\n",
+            running.checked_at, running.total
+        ));
+    }
+
+    for process in &running.processes {
+        let facts = [
+            process.hostname.clone(),
+            format!("pid {}", process.pid),
+            process.user.clone(),
+        ];
+        let facts = Vec::from_iter(facts.into_iter().chain(process.sockets.clone())).join(", ");
+        let mark = if process.alerted {
+            " **has alerted**"
+        } else {
+            ""
+        };
+        lines.push(format!(
+            "- {} ({}){mark}",
+            escape(&process.command),
+            escape(&facts)
+        ));
+    }
+    for host in &running.missing {
+        lines.push(format!(
+            "- Not known for {}: {}",
+            escape(&host.hostname),
+            escape(&host.reason)
+        ));
+    }
+    lines
+}
+
+fn indicator_lines(indicators: &[rest::Indicator]) -> Vec<String> {
+    let notable = indicators.iter().filter(|indicator| !indicator.routine);
+    notable
+        .map(|it| {
+            format!(
+                "- {} {} ({})",
+                it.kind,
+                escape(&it.value),
+                escape(&it.source)
+            )
+        })
+        .collect()
+}
+
+fn cleanup_line(file: &rest::Cleanup) -> String {
+    format!(
+        "- {} {} on {}, by {}",
+        file.kind,
+        escape(&file.path),
+        escape(&file.hostname),
+        escape(&file.command)
     )
 }
 
@@ -137,7 +242,7 @@ fn related_lines(details: &rest::IncidentDetails) -> Vec<String> {
 fn artifact_line(artifact: &rest::Artifact) -> String {
     let written = if artifact.written { "written " } else { "" };
     let since = if artifact.new {
-        "first seen".to_owned()
+        "in no earlier alert".to_owned()
     } else {
         format!("in alerts since {}", artifact.first_seen)
     };
@@ -155,7 +260,7 @@ fn artifact_line(artifact: &rest::Artifact) -> String {
         ));
     }
     if places.is_empty() {
-        places.push("only here".to_owned());
+        places.push("no alert elsewhere".to_owned());
     }
 
     format!(

@@ -1,14 +1,19 @@
 //! `/api/v1/incidents`: the alerts of one origin, as a list and as a report, and the decisions
 //! about them.
 
+mod activity;
 mod advice;
 mod artifacts;
+mod cleanup;
+mod commands;
 mod decisions;
 mod entry_point;
+mod indicators;
 mod log;
 mod markdown;
 mod related;
 mod report;
+mod running;
 
 use std::cmp::Reverse;
 use std::sync::Arc;
@@ -143,16 +148,24 @@ fn sort(found: &mut [Arc<Incident>], order: Option<&str>) -> Result<(), ApiError
     Ok(())
 }
 
-/// Shows an incident with its timeline, its processes, its log and its related incidents.
+#[derive(Debug, Deserialize, JsonSchema)]
+pub(crate) struct ShowQuery {
+    /// Whether the activity is included, and the incidents that it relates. Default: true.
+    activity: Option<bool>,
+}
+
+/// Shows an incident with its timeline, its activity, its processes, its log and its related incidents.
 pub(crate) async fn show(
     State(api): State<Arc<Api>>,
     principal: Principal,
     Path(id): Path<String>,
+    UrlQuery(own): UrlQuery<ShowQuery>,
     UrlQuery(consistency): UrlQuery<Consistency>,
 ) -> Result<Json<rest::IncidentDetails>, ApiError> {
     consistency.wait(&api).await?;
     let report = Report::read(&api, &principal, &id).await?;
-    Ok(Json(report.details(&api, &principal).await?))
+    let with_activity = own.activity.unwrap_or(true);
+    Ok(Json(report.details(&api, &principal, with_activity).await?))
 }
 
 #[derive(Debug, Deserialize, JsonSchema)]
@@ -177,6 +190,18 @@ pub(crate) async fn list_artifacts(
     Ok(Json(artifacts))
 }
 
+/// Asks the agents of an incident which processes of its origin run now.
+pub(crate) async fn list_processes(
+    State(api): State<Arc<Api>>,
+    principal: Principal,
+    Path(id): Path<String>,
+    UrlQuery(consistency): UrlQuery<Consistency>,
+) -> Result<Json<rest::RunningProcesses>, ApiError> {
+    consistency.wait(&api).await?;
+    let report = Report::read(&api, &principal, &id).await?;
+    Ok(Json(report.running_processes(&api, &principal).await?))
+}
+
 /// Exports an incident as Markdown, for a ticket.
 pub(crate) async fn export(
     State(api): State<Arc<Api>>,
@@ -187,6 +212,8 @@ pub(crate) async fn export(
     consistency.wait(&api).await?;
     let report = Report::read(&api, &principal, &id).await?;
     let artifacts = artifacts::find(&api, principal.filter()?, &report, None).await?;
-    let details = report.details(&api, &principal).await?;
-    Ok(Markdown::of(&details, &artifacts))
+    let running = report.running_processes(&api, &principal).await?;
+    let with_activity = true;
+    let details = report.details(&api, &principal, with_activity).await?;
+    Ok(Markdown::of(&details, &artifacts, &running))
 }

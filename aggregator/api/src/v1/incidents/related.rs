@@ -6,13 +6,17 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use tiercel_alert::Text;
+use tiercel_detection::search::{SearchCondition, quote};
+use tiercel_history::{HistoryError, Query};
 use tiercel_proto::AlertId;
 use tiercel_rest as rest;
 use tiercel_state::{Incident, Sender, SenderKind, State};
 
 use crate::auth::Principal;
+use crate::resources::activity::refusal_of;
 use crate::resources::fair_share::shorten;
 use crate::resources::incidents::{self, Urgency};
+use crate::resources::search;
 use crate::{Api, ApiError};
 
 const HOUR_MS: u64 = 3_600_000;
@@ -23,6 +27,11 @@ const NEAR_MS: u64 = HOUR_MS;
 /// Logins from the same address are related if they are at most this far apart. Without a limit,
 /// all the work of an administrator would be related.
 const SAME_ADDRESS_MS: u64 = 24 * HOUR_MS;
+
+/// A hash or a URL relates incidents only if at most this many others have it.
+const RARE_MAX: usize = 10;
+/// Limit for the hashes and URLs of an incident that are looked up.
+const LOOKED_UP_MAX: usize = 12;
 
 /// Limit for the related incidents in a response.
 const RELATED_MAX: usize = 50;
@@ -49,6 +58,7 @@ enum Link {
         address: IpAddr,
     },
     SameAddress(IpAddr),
+    SameIndicator(rest::Indicator),
     SameRow,
 }
 
@@ -60,13 +70,19 @@ pub(super) async fn find(
     api: &Api,
     principal: &Principal,
     incident: &Incident,
+    indicators: &[rest::Indicator],
 ) -> Result<Related, ApiError> {
+    let mut shared = sharing_indicators(api, principal, incident, indicators).await?;
     let mut links: HashMap<AlertId, Link> = HashMap::new();
     let mut candidates = Vec::new();
     api.view.read(&mut |state| {
         let nodes = Nodes::of(state);
         for other in state.incidents().filter(|other| other.id != incident.id) {
-            if let Some(link) = link(incident, other, &nodes) {
+            // That two incidents are in the same row is the weakest link.
+            let link = link(incident, other, &nodes);
+            let strong = link.clone().filter(|link| *link != Link::SameRow);
+            let same_indicator = shared.remove(&other.id).map(Link::SameIndicator);
+            if let Some(link) = strong.or(same_indicator).or(link) {
                 links.insert(other.id, link);
                 candidates.push(Arc::clone(other));
             }
@@ -92,6 +108,67 @@ pub(super) async fn find(
         incidents: described.collect(),
         total: visible.len(),
     })
+}
+
+/// Returns the other incidents whose activity has a rare hash or URL among the indicators, each with
+/// the first of these.
+async fn sharing_indicators(
+    api: &Api,
+    principal: &Principal,
+    incident: &Incident,
+    indicators: &[rest::Indicator],
+) -> Result<HashMap<AlertId, rest::Indicator>, ApiError> {
+    let is_tagged = |it: &&rest::Indicator| {
+        !it.routine
+            && matches!(
+                it.kind,
+                rest::IndicatorKind::Hash | rest::IndicatorKind::Url
+            )
+    };
+    let wanted = Vec::from_iter(
+        indicators
+            .iter()
+            .filter(is_tagged)
+            .take(LOOKED_UP_MAX)
+            .cloned(),
+    );
+    if wanted.is_empty() || refusal_of(principal.scope()?.as_ref()).is_some() {
+        return Ok(HashMap::new());
+    }
+
+    let own_id = incident.id;
+    let query = Query {
+        filter: principal.filter()?,
+        ..Query::default()
+    };
+    search::run_in(api, api.history.activity(), query, move |history, query| {
+        // Ingest makes the hashes and URLs of activity its tags.
+        let others_with = |indicators: &[rest::Indicator]| {
+            let tags = Vec::from_iter(indicators.iter().map(|it| quote(&it.value))).join(",");
+            let Ok(condition) = SearchCondition::parse(&format!("tags intersects ({tags})")) else {
+                return Ok(Vec::new());
+            };
+            let mut query = query.clone();
+            query.filter.conditions.push(condition);
+
+            let (found, _) = history.incidents(&query)?;
+            Ok::<_, HistoryError>(Vec::from_iter(found.into_keys().filter(|id| *id != own_id)))
+        };
+
+        // Most incidents share nothing, which one search shows.
+        let mut shared = HashMap::new();
+        if others_with(&wanted)?.is_empty() {
+            return Ok(shared);
+        }
+        for indicator in &wanted {
+            let others = others_with(std::slice::from_ref(indicator))?;
+            for id in others.iter().filter(|_| others.len() <= RARE_MAX) {
+                shared.entry(*id).or_insert_with(|| indicator.clone());
+            }
+        }
+        Ok(shared)
+    })
+    .await
 }
 
 /// Returns the strongest link between two incidents, if they have one.
@@ -183,6 +260,14 @@ impl Link {
             Self::SameAddress(address) => (
                 rest::Relation::SameAddress,
                 format!("also a login from {address}"),
+            ),
+            Self::SameIndicator(indicator) => (
+                rest::Relation::SameIndicator,
+                if indicator.kind == rest::IndicatorKind::Hash {
+                    format!("also ran the file that is {} here", indicator.source)
+                } else {
+                    format!("also used {}", indicator.value)
+                },
             ),
             Self::SameRow => (
                 rest::Relation::SameRow,

@@ -4,11 +4,14 @@ use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 
 use tiercel_alert::{Alert, Fingerprint, Priority};
-use tiercel_history::{Backend, FindingCounts, HistoryAlert, HistoryError, IncidentCounts, Query};
+use tiercel_history::{
+    Backend, FindingCounts, HistoryAlert, HistoryError, IncidentCounts, Page, Query,
+};
 use tiercel_rest as rest;
 use tiercel_state::{Incident, UnixMillis};
 
-use super::{advice, entry_point, log, related};
+use super::commands::Alerted;
+use super::{activity, advice, entry_point, log, related, running};
 use crate::auth::Principal;
 use crate::resources::{alerts, incidents, process_tree, search};
 use crate::{Api, ApiError};
@@ -16,7 +19,7 @@ use crate::{Api, ApiError};
 /// Limit for the findings of a timeline. Nobody could read a longer timeline.
 const ENTRIES_MAX: usize = 200;
 
-/// Limit for the repeated alerts whose processes are added to the process tree.
+/// Limit for the repeated alerts whose processes are added to the process tree and to the commands.
 const REPETITIONS_MAX: usize = 200;
 
 /// An incident with the alerts that a user may see.
@@ -37,8 +40,8 @@ pub(super) struct Entry {
     /// The first alert, parsed and with its processes.
     pub(super) alert: Alert,
     counts: FindingCounts,
-    /// The time of the event of the finding's latest alert.
-    last_time: String,
+    /// The latest alert of the finding.
+    latest: HistoryAlert,
 }
 
 impl Report {
@@ -72,16 +75,24 @@ impl Report {
         })
     }
 
-    /// Converts the report for the response, and adds the process tree, the advice of the rules and
-    /// the related incidents.
+    /// Converts the report for the response, and adds the activity, the process tree, the advice of
+    /// the rules and the related incidents.
     pub(super) async fn details(
         self,
         api: &Api,
         principal: &Principal,
+        with_activity: bool,
     ) -> Result<rest::IncidentDetails, ApiError> {
-        let (tree, process_indexes) = self.process_tree(api).await?;
+        let repetitions = self.repetitions(api).await?;
+        let (tree, process_indexes) = self.process_tree(&repetitions);
+        let mut activity = rest::Activity::default();
+        if with_activity {
+            let alerts = self.known_alerts(&repetitions);
+            activity = activity::read(api, principal, &self.incident, alerts).await?;
+        }
+
         let advice = advice::find(api, &self.incident).await?;
-        let related = related::find(api, principal, &self.incident).await?;
+        let related = related::find(api, principal, &self.incident, &activity.indicators).await?;
 
         let entries = self.entries.iter().zip(process_indexes);
         Ok(rest::IncidentDetails {
@@ -94,47 +105,82 @@ impl Report {
             timeline: entries
                 .map(|(entry, process)| entry.describe(process))
                 .collect(),
+            activity,
             tree,
             missing: self.missing,
         })
     }
 
-    /// Returns the process tree, and for each entry of the timeline the index of its process.
-    async fn process_tree(
+    /// Asks the agents of the incident which processes of its origin run now.
+    pub(super) async fn running_processes(
         &self,
         api: &Api,
-    ) -> Result<(rest::ProcessTree, Vec<Option<usize>>), ApiError> {
-        let mut complete = self.missing.is_none();
+        principal: &Principal,
+    ) -> Result<rest::RunningProcesses, ApiError> {
+        let repetitions = self.repetitions(api).await?;
+        Ok(rest::RunningProcesses {
+            knows_all_alerts: self.missing.is_none() && repetitions.next_cursor.is_none(),
+            ..running::find(api, principal, &self.known_alerts(&repetitions)).await?
+        })
+    }
 
-        // The later alerts of a finding can come from other processes than its first alert.
-        let mut repetitions = Vec::new();
+    /// Reads the first alerts of the incident, because the later alerts of a finding can come from
+    /// other processes than its first alert. The page is empty if that cannot be so.
+    async fn repetitions(&self, api: &Api) -> Result<Page, ApiError> {
         let has_repetitions = self
             .entries
             .iter()
             .any(|entry| entry.counts.alerts > 1 && !entry.alert.processes.is_empty());
-        if has_repetitions {
-            let query = Query {
-                is_oldest_first: true,
-                limit: REPETITIONS_MAX,
-                ..self.query.clone()
-            };
-            let page = search::run(api, query, |history, query| history.query(query)).await?;
-            complete &= page.next_cursor.is_none();
-            repetitions = page.alerts;
+        if !has_repetitions {
+            return Ok(Page::default());
         }
 
+        let query = Query {
+            is_oldest_first: true,
+            limit: REPETITIONS_MAX,
+            ..self.query.clone()
+        };
+        search::run(api, query, |history, query| history.query(query)).await
+    }
+
+    /// Returns the first and the latest alert of each finding of the timeline, and the repetitions.
+    fn known_alerts(&self, repetitions: &Page) -> Vec<Alerted> {
+        let mut known = Vec::new();
+        for (finding, entry) in self.entries.iter().enumerate() {
+            let of_finding = |it: &&HistoryAlert| it.fingerprint == entry.stored.fingerprint;
+            let repetitions = repetitions.alerts.iter().filter(of_finding);
+
+            let mut positions = BTreeSet::new();
+            for stored in [&entry.stored, &entry.latest]
+                .into_iter()
+                .chain(repetitions)
+            {
+                let alert = positions.insert(stored.cursor).then(|| parse(stored));
+                known.extend(alert.flatten().map(|alert| Alerted {
+                    alert,
+                    sender: stored.sender.clone(),
+                    finding,
+                    is_first: stored.cursor == entry.stored.cursor,
+                }));
+            }
+        }
+        known
+    }
+
+    /// Returns the process tree, and for each entry of the timeline the index of its process.
+    fn process_tree(&self, repetitions: &Page) -> (rest::ProcessTree, Vec<Option<usize>>) {
         let first_alerts: Vec<HistoryAlert> = self
             .entries
             .iter()
             .map(|entry| entry.stored.clone())
             .collect();
-        let (processes, indexes) = process_tree::build(&first_alerts, repetitions.iter());
+        let (processes, indexes) = process_tree::build(&first_alerts, repetitions.alerts.iter());
         let tree = rest::ProcessTree {
             processes,
             alerted: None,
-            complete,
+            complete: self.missing.is_none() && repetitions.next_cursor.is_none(),
         };
-        Ok((tree, indexes))
+        (tree, indexes)
     }
 
     fn entry_point(&self) -> String {
@@ -155,8 +201,9 @@ impl Entry {
         rest::TimelineEntry {
             alert: alerts::describe(&self.stored),
             alerts: self.counts.alerts,
-            last_time: self.last_time.clone(),
+            last_time: alerts::describe(&self.latest).time,
             activity: self.alert.activity(),
+            object: self.alert.object().map(str::to_owned),
             user: self.alert.actor(),
             process,
         }
@@ -265,15 +312,19 @@ impl StoredFindings {
             .alerts
             .iter()
             .find(|alert| alert.cursor == counts.newest);
-        let alert = Alert {
-            processes: stored.processes.clone(),
-            ..Alert::from_falco_json(&stored.alert_json).ok()?
-        };
         Some(Entry {
             stored: stored.clone(),
-            alert,
+            alert: parse(stored)?,
             counts: counts.clone(),
-            last_time: alerts::describe(latest.unwrap_or(stored)).time,
+            latest: latest.unwrap_or(stored).clone(),
         })
     }
+}
+
+/// Returns a stored alert with its processes.
+fn parse(stored: &HistoryAlert) -> Option<Alert> {
+    Some(Alert {
+        processes: stored.processes.clone(),
+        ..Alert::from_falco_json(&stored.alert_json).ok()?
+    })
 }

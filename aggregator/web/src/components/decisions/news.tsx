@@ -64,7 +64,9 @@ async function loadIncidents({ row, incidents }: Subject): Promise<Incident[]> {
     return (await get<Incidents>(query("/v1/incidents", search))).incidents;
   }
 
-  const reports = incidents.map(({ id }) => get<IncidentDetails>(`/v1/incidents/${id}`));
+  const reports = incidents.map(({ id }) =>
+    get<IncidentDetails>(`/v1/incidents/${id}?activity=false`),
+  );
   return (await Promise.all(reports)).map(({ incident }) => incident);
 }
 

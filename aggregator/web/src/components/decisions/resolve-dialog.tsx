@@ -11,6 +11,7 @@ import { DecisionDialog, NOTE_LENGTH_MAX } from "./dialog";
 import { ExceptionOffer, type Proposals } from "./exception-offer";
 import { loadNews, type News, NewsNotice } from "./news";
 import { type OfferedSilence, SilenceOffer } from "./silence-offer";
+import { StillRunning } from "./still-running";
 import { DECISIONS_PATH, requestFor, type Subject } from "./subject";
 
 const RESOLUTIONS = [
@@ -77,6 +78,7 @@ export function ResolveDialog(props: { subject: Subject; onClose: () => void }) 
       onClose={props.onClose}
     >
       {news && <NewsNotice news={news} />}
+      <StillRunning subject={subject} />
       <p class="field quiet">
         A decision ends with its incident: the next alert from this origin begins a new incident.
         {unlisted > 0 &&

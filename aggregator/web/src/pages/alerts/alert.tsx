@@ -1,6 +1,6 @@
 /** Everything that is known about one alert. There are no tabs, because readers overlook them. */
 import type { ComponentChildren } from "preact";
-import { field, priorityClass, silenceMatchers, stepsOf } from "../../api/alerts";
+import { field, knownField, priorityClass, silenceMatchers, stepsOf } from "../../api/alerts";
 import { query } from "../../api/client";
 import { useData } from "../../api/data";
 import { needsNoDecision, statusText } from "../../api/incidents";
@@ -57,7 +57,7 @@ function Details({ alert, navigation }: { alert: AlertType; navigation: Componen
 
   // Until the incident of this alert is loaded, `useData` still has that of the previous alert.
   const loaded = useData<IncidentDetails>(
-    alert.incident ? `/v1/incidents/${alert.incident}` : null,
+    alert.incident ? `/v1/incidents/${alert.incident}?activity=false` : null,
   );
   const report = loaded.value?.incident.id === alert.incident ? loaded.value : null;
   // The buttons and keys work before the incident is loaded, unless it is no longer kept.
@@ -142,8 +142,9 @@ function Details({ alert, navigation }: { alert: AlertType; navigation: Componen
           </a>
         </div>
       </header>
-      {report && <PartOfIncident report={report} />}
+      <Command alert={alert} />
       <ResolvedPath alert={alert} />
+      {report && <PartOfIncident report={report} />}
       <Description rule={alert.rule} />
       <Steps alert={alert} />
       <Processes alert={alert} />
@@ -163,6 +164,32 @@ function workload(alert: AlertType): string {
   if (pod) return `${field(alert, "k8s.ns.name")}/${pod}`;
   const container = field(alert, "container.name");
   return container && container !== "host" ? `container ${container}` : "";
+}
+
+/** Says who ran which command, and on what file or address. */
+function Command({ alert }: { alert: AlertType }) {
+  const command = knownField(alert, "proc.cmdline", "proc.name");
+  if (!command) return null;
+
+  const user = knownField(alert, "user.name");
+  const login = knownField(alert, "user.loginname", "origin.user");
+  const address = knownField(alert, "origin.address");
+  const object = knownField(alert, "fs.path.written", "fd.name");
+  const facts = [
+    user && `as ${user}`,
+    login && login !== user && `login ${login}`,
+    address && `from ${address}`,
+  ];
+
+  return (
+    <section class="alert-command">
+      <p>
+        <code>{visible(command)}</code>
+        {object && !command.includes(object) && <code> → {visible(object)}</code>}
+      </p>
+      <p class="quiet">{visible(facts.filter(Boolean).join(", "))}</p>
+    </section>
+  );
 }
 
 /** Names the incident of an alert, with its status and its latest notes. */

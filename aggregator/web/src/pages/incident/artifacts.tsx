@@ -60,9 +60,9 @@ export function Artifacts({
   const to = new Date(Date.parse(incident.last_seen) + AROUND_MS).toISOString();
 
   return (
-    <section class="artifacts">
+    <section class="artifacts labelled">
       <h2>
-        What it touched{" "}
+        What its alerts name{" "}
         <span class="dim">
           compared by time of receipt with the alerts in the history
           {data.value?.complete === false && ", of which a part was not searched"}
@@ -145,10 +145,10 @@ function Line(artifact: Artifact) {
       </a>{" "}
       <span class="quiet">
         {written && "written, "}
-        {isRemarkable(artifact) ? <b class="warn">first seen</b> : since},{" "}
+        {isRemarkable(artifact) ? <b class="warn">{since}</b> : since},{" "}
         {others.length > 0
           ? `${artifact.new ? "later " : ""}also ${others.join(" and ")}`
-          : "only here"}
+          : "no alert elsewhere"}
       </span>
     </dd>
   );

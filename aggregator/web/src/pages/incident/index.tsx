@@ -3,21 +3,19 @@ import { useEffect, useState } from "preact/hooks";
 import { priorityClass } from "../../api/alerts";
 import { query } from "../../api/client";
 import { type Data, useData } from "../../api/data";
-import type {
-  Artifacts as ArtifactsType,
-  IncidentDetails,
-  LogEntry,
-  TimelineEntry,
-} from "../../api/types";
+import type { Artifacts as ArtifactsType, IncidentDetails } from "../../api/types";
 import { DecisionButtons, useDecisionKeys } from "../../components/decisions";
 import { subjectOfIncidents } from "../../components/decisions/subject";
 import { Menu } from "../../components/menu";
 import { ProcessTree } from "../../components/process-tree";
 import { Loaded, Notice } from "../../components/states";
-import { clock, clockAfter, count, day, plural, title, visible } from "../../format";
+import { plural, visible } from "../../format";
 import { alertsHref, href, navigate, path } from "../../url";
 import { Artifacts, useArtifacts } from "./artifacts";
+import { Entries } from "./entries";
+import { Cleanup, Indicators } from "./indicators";
 import { Related } from "./related";
+import { Running } from "./running";
 import { Summary } from "./summary";
 import "./incident.css";
 
@@ -52,8 +50,8 @@ function LoadedIncident({ id }: { id: string }) {
 }
 
 /**
- * The page of one incident: its summary, the related incidents, its timeline, what it touched
- * (`artifacts`), the advice of its rules, and its process tree. `missing` says which alerts the
+ * The page of one incident: its summary, the related incidents, its timeline, what follows
+ * from it, what its alerts name (`artifacts`), the advice of its rules, and its processes. `missing` says which alerts the
  * server lacks, if any.
  */
 function Report({
@@ -63,7 +61,9 @@ function Report({
   details: IncidentDetails;
   artifacts: Data<ArtifactsType>;
 }) {
-  const { incident, related, advice, tree, missing } = details;
+  const { incident, related, advice, activity, tree, missing } = details;
+  const hasSeveralHosts = incident.hostnames.length > 1;
+  const hasSecondColumn = [tree.processes, advice, activity.indicators].some((it) => it.length > 0);
   // The index of the process that is highlighted, both in the tree and in the timeline.
   const [marked, mark] = useState<number | null>(null);
 
@@ -97,8 +97,11 @@ function Report({
         </Notice>
       )}
       <Related details={details} selected={selected} onSelect={select} />
-      <div class={tree.processes.length > 0 || advice.length > 0 ? "report" : ""}>
-        <Advice advice={advice} />
+      <div class={hasSecondColumn ? "report" : ""}>
+        <div>
+          <Running id={incident.id} hasSeveralHosts={hasSeveralHosts} />
+          <Advice advice={advice} />
+        </div>
         <div class="events">
           <h2>
             Timeline{" "}
@@ -107,14 +110,23 @@ function Report({
             </a>
           </h2>
           <Entries details={details} marked={marked} mark={mark} />
+          {activity.gaps.map((gap) => (
+            <p key={gap} class="gap quiet">
+              {visible(gap)}
+            </p>
+          ))}
           <Artifacts incident={incident} data={artifacts} />
         </div>
-        {tree.processes.length > 0 && (
-          <section class="processes">
-            <h2>Process tree {!tree.complete && <span class="dim">of the first alerts</span>}</h2>
-            <ProcessTree tree={tree} marked={marked} onOpen={(_, process) => mark(process)} />
-          </section>
-        )}
+        <div class="consequences">
+          <Cleanup files={activity.cleanup} hasSeveralHosts={hasSeveralHosts} />
+          <Indicators indicators={activity.indicators} />
+          {tree.processes.length > 0 && (
+            <section class="processes">
+              <h2>Process tree {!tree.complete && <span class="dim">of the first alerts</span>}</h2>
+              <ProcessTree tree={tree} marked={marked} onOpen={(_, process) => mark(process)} />
+            </section>
+          )}
+        </div>
       </div>
     </>
   );
@@ -131,6 +143,9 @@ function ExportMenu({ incident }: Pick<IncidentDetails, "incident">) {
     <Menu label="Export">
       <a href={href(`/api/v1/incidents/${incident.id}/export`)} download="incident.md">
         Report as Markdown
+      </a>
+      <a href={href(`/api/v1/incidents/${incident.id}`)} download="incident.json">
+        Report as JSON
       </a>
       <a href={href(`/api${alertsExport}`)} download="incident.ndjson">
         Alerts as NDJSON
@@ -159,125 +174,5 @@ function Advice({ advice }: Pick<IncidentDetails, "advice">) {
         </button>
       )}
     </section>
-  );
-}
-
-interface EntriesProps {
-  details: IncidentDetails;
-  /** The index of the highlighted process in the process tree. */
-  marked: number | null;
-  mark: (process: number | null) => void;
-}
-
-/** The findings and the log of an incident in one list, ordered by time. */
-function Entries({ details, marked, mark }: EntriesProps) {
-  const lines = [
-    ...details.timeline.map((entry) => ({ at: entry.alert.time, entry })),
-    ...details.log.map((logged, index) => ({ at: logged.at, logged, index })),
-  ];
-  lines.sort((left, right) => Date.parse(left.at) - Date.parse(right.at));
-
-  return (
-    <ol class="entries">
-      {lines.map((line) =>
-        "logged" in line ? (
-          <LogLine key={line.index} entry={line.logged} start={lines[0]?.at ?? line.at} />
-        ) : (
-          <Step
-            key={line.entry.alert.id}
-            entry={line.entry}
-            details={details}
-            marked={marked}
-            mark={mark}
-          />
-        ),
-      )}
-    </ol>
-  );
-}
-
-interface StepProps extends EntriesProps {
-  entry: TimelineEntry;
-}
-
-/**
- * One finding in the timeline, shown by its first alert. `alerts` is the number of its alerts.
- * `process` and `marked`, the highlighted process, are indexes into the process tree.
- */
-function Step({
-  entry: { alert, alerts, last_time, activity, user, process },
-  details,
-  marked,
-  mark,
-}: StepProps) {
-  const { incident, tree } = details;
-
-  // A timeline entry names only the process of its first alert. If no entry names the marked
-  // process, that process raised a repeat. Then the entry with the same rule is marked.
-  const isRepetitionMarked =
-    tree.processes[marked ?? -1]?.alerts.some(({ rule }) => rule === alert.rule) &&
-    details.timeline.every((entry) => entry.process !== marked);
-  const isMarked = marked !== null && (process === marked || (alerts > 1 && isRepetitionMarked));
-
-  const tactics = alert.tags
-    .filter((tag) => tag.startsWith("mitre_"))
-    .map((tag) => title(tag.slice("mitre_".length)));
-  // The remarks after the name of the rule. Those that are false or empty are left out.
-  const about = [
-    alerts > 1 && `until ${clockAfter(alert.time, last_time)}`,
-    user,
-    incident.hostnames.length > 1 && `${alerts > 1 ? "first " : ""}on ${alert.hostname}`,
-    tactics.join(", "),
-  ];
-
-  return (
-    <li
-      class={`${priorityClass(alert.priority)}${isMarked ? " marked" : ""}`}
-      onClick={() => mark(process)}
-      onFocusIn={() => mark(process)}
-    >
-      <time dateTime={alert.time} title={`${alert.time} (UTC)`}>
-        {clock(alert.time)}
-      </time>
-      <div>
-        <span class="priority" title={alert.priority}>
-          <span class="vh">{alert.priority}</span>
-        </span>
-        <a class="rule" href={href(`/alerts/${alert.id}`)}>
-          {visible(alert.rule)}
-        </a>{" "}
-        {alerts > 1 && (
-          <a
-            href={alertsHref(
-              `incident = ${incident.id} and fingerprint = ${alert.fingerprint}`,
-              incident.first_seen,
-            )}
-          >
-            {count(alerts)} times
-          </a>
-        )}{" "}
-        <span class="dim">{visible(about.filter(Boolean).join(" · "))}</span>
-        <code>{visible(activity)}</code>
-      </div>
-    </li>
-  );
-}
-
-/**
- * An entry of the log. A decision can be much later than `start`, the beginning of the timeline, so
- * an entry of another day names that day.
- */
-function LogLine({ entry: { at, text, author, note }, start }: { entry: LogEntry; start: string }) {
-  return (
-    <li class="logged">
-      <time dateTime={at} title={`${at} (UTC)`}>
-        {clock(at)}
-      </time>
-      <div>
-        <span class={author ? "" : "quiet"}>{visible(text)}</span>
-        {day(at) !== day(start) && <span class="dim"> on {day(at)}</span>}
-        {note && <q>{visible(note)}</q>}
-      </div>
-    </li>
   );
 }

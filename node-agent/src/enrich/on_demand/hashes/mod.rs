@@ -1,7 +1,8 @@
 //! The hashes of executables and scripts.
 //!
 //! Hashing a file can take a second, so callers only read a cache. A miss starts a request, which
-//! one of a few threads passes to a worker. Nothing is hashed until an alert or a rule needs it.
+//! one of a few threads passes to a worker. Nothing is hashed until an alert, a rule or the
+//! journal needs it.
 //!
 //! Overflow policy: a file stays without a hash if the queue is full, if hashing has taken too much
 //! time recently, or if its file system hangs. Each such file is counted.
@@ -54,10 +55,22 @@ const LOSS_SHOWN: Duration = Duration::from_secs(10);
 /// second removes one second. So hashing takes at most a quarter of a core in the long run.
 const DEBT_FACTOR: u32 = 4;
 
+/// The journal gets a twentieth of a core.
+const JOURNAL_DEBT_FACTOR: u32 = 20;
+
 /// Above the first debt only small files are hashed, and above the second debt none.
 const DEBT_OF_LARGE_FILES_MAX: Duration = Duration::from_secs(20);
 const DEBT_MAX: Duration = Duration::from_secs(40);
 const SMALL_FILE_BYTES_MAX: u64 = 4 << 20;
+
+/// Who needs the hashes. The journal has caches, a thread and a budget of its own, so that programs
+/// without an alert cannot use up those of the alerts.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+enum Purpose {
+    #[default]
+    Detection,
+    Journal,
+}
 
 /// What is known about the SHA-256 of a file.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -106,6 +119,7 @@ pub struct Hashes {
 
 #[derive(Debug, Default)]
 struct State {
+    purpose: Purpose,
     /// Each hash with the time at which it was stored.
     runs: RecentMap<Run, (Sha256, Instant), HASHES_KEPT>,
     /// The hashes that hold for every process with the same executable.
@@ -138,6 +152,14 @@ impl Default for Hashes {
 }
 
 impl Hashes {
+    /// Creates the hashes of the journal. Unlike those of detection, a file that they skip is no problem
+    /// of the agent's health: the searches of the journal report it.
+    pub fn for_journal() -> Self {
+        let hashes = Self::default();
+        lock(&hashes.state).purpose = Purpose::Journal;
+        hashes
+    }
+
     /// Returns the hash of a file of a process without blocking, and requests it if it is unknown.
     /// `lineage` are the ancestors of the process.
     pub fn get(
@@ -146,17 +168,8 @@ impl Hashes {
         lineage: &[Arc<Process>],
         file: HashedFile,
     ) -> Sha256 {
-        let (path, version) = match (file, &process.script) {
-            (HashedFile::Executable, _) if process.exe_inode != 0 => {
-                (&process.exe_path, Version::of(process))
-            }
-            (HashedFile::Script, Some(script)) => (script, None),
-            (HashedFile::Executable | HashedFile::Script, _) => return Sha256::Missing,
-        };
-        let run = Run {
-            process: process.key,
-            exec_count: process.exec_count,
-            file,
+        let Some((path, run, version)) = identify(process, file) else {
+            return Sha256::Missing;
         };
 
         let mut state = lock(&self.state);
@@ -186,9 +199,21 @@ impl Hashes {
         hash
     }
 
+    /// Like [`Self::get`], but returns `None` where that would request the hash.
+    pub fn cached(&self, process: &Process, file: HashedFile) -> Option<Sha256> {
+        let Some((_, run, version)) = identify(process, file) else {
+            return Some(Sha256::Missing);
+        };
+        lock(&self.state).cached(run, version)
+    }
+
     /// Queues a request, and starts a further thread if all are busy.
     fn enqueue(&self, request: Request, state: &mut State) -> Sha256 {
-        if state.unanswered >= state.threads && state.threads < THREADS_MAX {
+        let threads_max = match state.purpose {
+            Purpose::Detection => THREADS_MAX,
+            Purpose::Journal => 1,
+        };
+        if state.unanswered >= state.threads && state.threads < threads_max {
             let shared = Arc::clone(&self.state);
             let requested = self.requested.clone();
             let thread = std::thread::Builder::new().name("hashes".to_owned());
@@ -197,11 +222,28 @@ impl Hashes {
         }
 
         if state.threads == 0 || self.requests.try_send(request).is_err() {
-            return skipped("overloaded");
+            return skipped("overloaded", state.purpose);
         }
         state.unanswered += 1;
         Sha256::Pending
     }
+}
+
+/// Returns the path of a file of a process and its keys in the two caches, if the process has the file.
+fn identify(process: &Process, file: HashedFile) -> Option<(&Text, Run, Option<Version>)> {
+    let (path, version) = match (file, &process.script) {
+        (HashedFile::Executable, _) if process.exe_inode != 0 => {
+            (&process.exe_path, Version::of(process))
+        }
+        (HashedFile::Script, Some(script)) => (script, None),
+        (HashedFile::Executable | HashedFile::Script, _) => return None,
+    };
+    let run = Run {
+        process: process.key,
+        exec_count: process.exec_count,
+        file,
+    };
+    Some((path, run, version))
 }
 
 impl Version {
@@ -241,8 +283,7 @@ impl State {
             return None;
         }
 
-        let now = Instant::now();
-        let debt = self.paid_at.unwrap_or(now).saturating_duration_since(now);
+        let debt = self.debt();
         if debt <= DEBT_OF_LARGE_FILES_MAX {
             Some(FILE_BYTES_MAX)
         } else {
@@ -250,10 +291,17 @@ impl State {
         }
     }
 
-    fn charge(&mut self, took: Duration) {
+    fn debt(&self) -> Duration {
         let now = Instant::now();
-        self.paid_at =
-            Some(self.paid_at.map_or(now, |paid_at| paid_at.max(now)) + took * DEBT_FACTOR);
+        self.paid_at.unwrap_or(now).saturating_duration_since(now)
+    }
+
+    fn charge(&mut self, took: Duration) {
+        let factor = match self.purpose {
+            Purpose::Detection => DEBT_FACTOR,
+            Purpose::Journal => JOURNAL_DEBT_FACTOR,
+        };
+        self.paid_at = Some(Instant::now() + self.debt() + took * factor);
     }
 }
 
@@ -282,6 +330,9 @@ fn serve(state: &Mutex<State>, requested: &Receiver<Request>) {
 
 /// Hashes the file of a request. `idle_worker` keeps the worker of this thread between requests.
 fn answer(mut request: Request, state: &Mutex<State>, idle_worker: &mut Option<Worker>) -> Sha256 {
+    let purpose = lock(state).purpose;
+    let skipped = |result| skipped(result, purpose);
+    let unavailable = |result| unavailable(result, purpose);
     {
         // Another process may have asked for the same executable while this request was waiting.
         let mut state = lock(state);
@@ -314,7 +365,7 @@ fn answer(mut request: Request, state: &Mutex<State>, idle_worker: &mut Option<W
             digits,
             keeps_change_time,
         }) => {
-            count("hashed");
+            count("hashed", purpose);
             let digits = Text::from(digits);
             if let Some(version) = request.version
                 && (keeps_change_time || request.is_in_image)
@@ -330,25 +381,26 @@ fn answer(mut request: Request, state: &Mutex<State>, idle_worker: &mut Option<W
 }
 
 /// Counts a file that cannot be hashed, which is normal.
-fn unavailable(result: &'static str) -> Sha256 {
-    count(result);
+fn unavailable(result: &'static str, purpose: Purpose) -> Sha256 {
+    count(result, purpose);
     Sha256::Missing
 }
 
 /// Counts a file that the agent has failed to hash, which shows in its health.
-fn skipped(result: &'static str) -> Sha256 {
+fn skipped(result: &'static str, purpose: Purpose) -> Sha256 {
     let reason = "files were not hashed, because there were too many or a file system hangs; alerts can \
         lack hashes, and rules about hashes can miss programs";
-    components().warn("hashes", reason, LOSS_SHOWN);
-    unavailable(result)
+    if purpose == Purpose::Detection {
+        components().warn("hashes", reason, LOSS_SHOWN);
+    }
+    unavailable(result, purpose)
 }
 
-fn count(result: &'static str) {
+fn count(result: &'static str, purpose: Purpose) {
+    let name = match purpose {
+        Purpose::Detection => "tiercel_agent_hashes_total",
+        Purpose::Journal => "tiercel_agent_journal_hashes_total",
+    };
     let description = "Executables and scripts that were to be hashed, by result.";
-    counter_with(
-        "tiercel_agent_hashes_total",
-        description,
-        &[("result", result)],
-    )
-    .increment(1);
+    counter_with(name, description, &[("result", result)]).increment(1);
 }

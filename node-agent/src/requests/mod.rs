@@ -1,0 +1,107 @@
+//! Answers the requests of the cluster: searches of the journal, and lists of running processes.
+//!
+//! The uplink runs each request on a thread where it may block. Both requests only read, and their
+//! answers are masked like alerts.
+
+mod processes;
+
+use std::time::{Duration, Instant};
+
+use actix::Recipient;
+use tiercel_alert::Redactor;
+use tiercel_proto::v1::{self, agent_request, agent_response};
+use tokio::runtime::Handle;
+use tokio::sync::Mutex;
+use tokio::time::timeout_at;
+
+use crate::capture::Scope;
+use crate::detect::actor::ListProcesses;
+use crate::journal::{self, Reader};
+use crate::uplink::Responder;
+
+/// Limit for one search. The default size of the journal takes about as long on a slow machine.
+const SEARCH_TIME_MAX: Duration = Duration::from_secs(3);
+
+/// The time for searches is kept as a debt: each search adds this multiple of its duration, and each
+/// passing second removes one second. So searches take at most a tenth of a core in the long run.
+const DEBT_FACTOR: u32 = 10;
+const DEBT_MAX: Duration = Duration::from_mins(5);
+
+/// The parts of the agent that requests read.
+#[derive(Debug)]
+pub struct Requests {
+    /// `None` if the journal is disabled.
+    journal: Option<Reader>,
+    /// The time at which the debt will be zero. A search holds the lock, so searches take turns.
+    paid_at: Mutex<Instant>,
+    detect: Recipient<ListProcesses>,
+    scope: Scope,
+    redactor: Option<Redactor>,
+}
+
+impl Requests {
+    pub fn new(config: &crate::config::Config, detect: Recipient<ListProcesses>) -> Self {
+        Self {
+            journal: config.active_journal().map(Reader::new),
+            paid_at: Mutex::new(Instant::now()),
+            detect,
+            scope: config.capture.scope.clone(),
+            redactor: config.redactor.clone(),
+        }
+    }
+
+    fn search(&self, text: &str, deadline: Instant) -> Result<v1::JournalMatches, String> {
+        let reader = self.journal.as_ref().ok_or("its journal is disabled")?;
+
+        // A search on a disk that hangs must not keep further requests waiting.
+        let turn = async { timeout_at(deadline.into(), self.paid_at.lock()).await };
+        let Ok(mut paid_at) = Handle::current().block_on(turn) else {
+            return Err("it is still busy with an earlier search".to_owned());
+        };
+
+        let started = Instant::now();
+        if *paid_at > started + DEBT_MAX {
+            return Err("it has searched too much; try again in a minute".to_owned());
+        }
+
+        let found = journal::search(reader, text, deadline.min(started + SEARCH_TIME_MAX));
+        *paid_at = started.max(*paid_at) + started.elapsed() * DEBT_FACTOR;
+        found.map_err(|error| format!("it cannot read its journal: {error}"))
+    }
+
+    fn list_processes(
+        &self,
+        wanted: &v1::ListProcesses,
+        deadline: Instant,
+    ) -> Result<v1::RunningProcesses, String> {
+        let asking = async {
+            let table = self.detect.send(ListProcesses);
+            timeout_at(deadline.into(), table).await
+        };
+        let Ok(Ok(mut table)) = Handle::current().block_on(asking) else {
+            return Err("it is too busy with events".to_owned());
+        };
+
+        table.retain(|process| self.scope.permits_cgroup(&process.cgroup));
+        Ok(processes::list(
+            table,
+            wanted,
+            self.redactor.as_ref(),
+            deadline,
+        ))
+    }
+}
+
+impl Responder for Requests {
+    fn respond(&self, request: agent_request::Kind, deadline: Instant) -> agent_response::Kind {
+        let answer = match request {
+            agent_request::Kind::SearchJournal(wanted) => self
+                .search(&wanted.text, deadline)
+                .map(agent_response::Kind::JournalMatches),
+            agent_request::Kind::ListProcesses(wanted) => self
+                .list_processes(&wanted, deadline)
+                .map(agent_response::Kind::RunningProcesses),
+        };
+        answer.unwrap_or_else(agent_response::Kind::Error)
+    }
+}

@@ -1,0 +1,67 @@
+//! Lists the running processes of an origin, with their sockets.
+
+use std::cmp::Reverse;
+use std::sync::Arc;
+use std::time::Instant;
+
+use prost::Message as _;
+use tiercel_alert::Redactor;
+use tiercel_detection::event::Process;
+use tiercel_proto::journal::{RESPONSE_BYTES_MAX, shorten};
+use tiercel_proto::v1;
+
+use crate::enrich::{ip_sockets, is_running};
+use crate::journal::{lasting_part, masked, origin_of};
+
+/// Limits for an answer. A person cannot read more.
+const PROCESSES_MAX: usize = 100;
+const COMMAND_BYTES_MAX: usize = 400;
+
+/// Selects processes from the table of the agent. The preferred ones come first, then the youngest.
+pub(super) fn list(
+    mut table: Vec<Arc<Process>>,
+    wanted: &v1::ListProcesses,
+    redactor: Option<&Redactor>,
+    deadline: Instant,
+) -> v1::RunningProcesses {
+    let origins = Vec::from_iter(wanted.origins.iter().map(lasting_part));
+    table.retain(|process| origins.contains(&origin_of(process, redactor)));
+
+    // The table may have missed an exit, so the kernel has the last word.
+    table.retain(|process| is_running(process.key));
+    table.sort_by_key(|process| {
+        let is_preferred = wanted.preferred_pids.contains(&process.key.pid);
+        (!is_preferred, Reverse(process.started_at))
+    });
+
+    let mut answer = v1::RunningProcesses {
+        processes: Vec::new(),
+        total: u32::try_from(table.len()).unwrap_or(u32::MAX),
+    };
+    for process in table.iter().take(PROCESSES_MAX) {
+        answer.processes.push(describe(process, redactor));
+
+        // The rest of the limit is for the message around the answer.
+        if answer.encoded_len() > RESPONSE_BYTES_MAX - 64 {
+            answer.processes.pop();
+            break;
+        }
+        if Instant::now() >= deadline {
+            break;
+        }
+    }
+    answer
+}
+
+fn describe(process: &Process, redactor: Option<&Redactor>) -> v1::RunningProcess {
+    let mut command_line = masked(&process.command_line, redactor);
+    shorten(&mut command_line, COMMAND_BYTES_MAX);
+
+    v1::RunningProcess {
+        pid: process.key.pid,
+        started_unix_millis: process.started_at.0 / 1_000_000,
+        user: process.user.name.to_string(),
+        command_line,
+        sockets: ip_sockets(process.key),
+    }
+}

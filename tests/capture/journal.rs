@@ -1,0 +1,481 @@
+//! The journal with real programs, real agents and a real cluster.
+
+#![expect(clippy::unwrap_used, reason = "tests panic on errors")]
+
+use std::fs;
+use std::net::TcpListener;
+use std::path::Path;
+use std::process::Command;
+use std::time::Duration;
+
+use serde_json::{Value, json};
+use tiercel_tests::harness::{
+    Agent, AgentSetup, Cluster, ClusterSetup, Pki, Scope, Scratch, SmallDisk, WebhookReceiver,
+    binary, get, metric_sum, missing_kernel_support, run_bounded, skip, wait_for,
+};
+use tiercel_tls::Role;
+
+const LIMIT: Duration = Duration::from_secs(120);
+
+const PASSWORD: &str = "planted-7Hq2";
+
+/// The last rule never matches. It makes the kernel capture the files that the default rules watch.
+const RULES: &str = "
+- {rule: Alarm, desc: d, condition: evt.type = execve and proc.args startswith alarm, output: o %proc.cmdline, priority: WARNING}
+- {rule: Implant, desc: d, condition: evt.type = execve and proc.name = implant, output: o %proc.cmdline, priority: CRITICAL}
+- {rule: Files, desc: d, condition: evt.type = openat and fd.name contains /.ssh/ and proc.name = nobody, output: o, priority: DEBUG}
+";
+
+/// A cluster, and what its agents need.
+struct Fleet {
+    cluster: Cluster,
+    pki: Pki,
+    scratch: Scratch,
+    _receiver: WebhookReceiver,
+}
+
+/// An agent, and the processes that it sees.
+struct Node {
+    agent: Agent,
+    scope: Scope,
+}
+
+impl Fleet {
+    fn start(name: &str, members: u64) -> Option<Self> {
+        if let Some(why) = missing_kernel_support() {
+            skip(name, &why);
+            return None;
+        }
+        let scratch = Scratch::new(name).unwrap();
+        let pki = Pki::create(&scratch.join("pki")).unwrap();
+        let receiver = WebhookReceiver::start().unwrap();
+        let setup = ClusterSetup {
+            members,
+            webhook: receiver.url(),
+            rate_per_minute: 60,
+        };
+
+        Some(Self {
+            cluster: Cluster::start(scratch.path(), &pki, &setup).unwrap(),
+            pki,
+            scratch,
+            _receiver: receiver,
+        })
+    }
+
+    /// Starts an agent that connects to this member, and waits until the cluster lists it.
+    fn node(&self, name: &str, member: usize, journal: Value) -> Node {
+        let test = self.scratch.path().file_name().unwrap().to_string_lossy();
+        let scope = Scope::create(&format!("{test}-{name}")).unwrap();
+        let identity = self.pki.issue(Role::Agent, name).unwrap();
+        let setup = AgentSetup {
+            rules: vec![self.scratch.write("rules.yaml", RULES).unwrap()],
+            scope: scope.section(),
+            uplink: Some((vec![self.cluster.ingest_addresses()[member]], identity)),
+        };
+        let agent = Agent::start_with(&self.scratch.join(name), &setup, |config| {
+            config["node"] = json!({ "name": name });
+            config["journal"] = journal;
+        });
+
+        let is_listed = || self.cluster.get(0, &format!("/api/v1/agents/{name}")).ok();
+        wait_for(name, LIMIT, is_listed).unwrap();
+        Node {
+            agent: agent.unwrap(),
+            scope,
+        }
+    }
+
+    /// Runs a script where an agent sees it, in the directory of the test.
+    fn run(&self, node: &Node, script: &str) {
+        let file = self.scratch.write("script.sh", script).unwrap();
+        let mut shell = node.scope.command(Path::new("bash"));
+        let status = shell.arg(file).current_dir(self.scratch.path()).status();
+        assert!(status.unwrap().success());
+    }
+
+    /// Returns all that `tiercelctl` prints.
+    fn ctl(&self, arguments: &[&str]) -> String {
+        let operator = self.pki.issue(Role::Client, "ada").unwrap();
+        let mut command = Command::new(binary("tiercelctl").unwrap());
+        command
+            .args(arguments)
+            .env(
+                "TIERCEL_SERVER",
+                format!("https://{}", self.cluster.api_addresses()[0]),
+            )
+            .env("TIERCEL_CA", operator.ca)
+            .env("TIERCEL_CERT", operator.certificate)
+            .env("TIERCEL_KEY", operator.key);
+        let output = run_bounded(&mut command, LIMIT).unwrap();
+        String::from_utf8([output.stdout, output.stderr].concat()).unwrap()
+    }
+
+    /// Returns the ID of the open incident of a host.
+    fn incident_of(&self, host: &str) -> String {
+        let path = format!("/api/v1/incidents?status=open&hostname={host}&source=syscall");
+        let id = || {
+            Some(
+                self.cluster.get(0, &path).ok()?["incidents"][0]["id"]
+                    .as_str()?
+                    .to_owned(),
+            )
+        };
+        wait_for("the incident", LIMIT, id).unwrap()
+    }
+
+    /// Waits until a member shows this command from the journal in an incident, and returns the incident.
+    #[track_caller]
+    fn wait_for_command(&self, member: usize, id: &str, command: &str) -> Value {
+        let details = || {
+            self.cluster
+                .get(member, &format!("/api/v1/incidents/{id}"))
+                .ok()
+        };
+
+        // An alert names its command before the journal does, but not the program.
+        let is_wanted = |it: &Value| it["command"] == command && it["program"] != "";
+        let has_command = || {
+            details().filter(|it| {
+                it["activity"]["commands"]
+                    .as_array()
+                    .unwrap()
+                    .iter()
+                    .any(is_wanted)
+            })
+        };
+        wait_for(command, LIMIT, has_command)
+            .unwrap_or_else(|_| panic!("{command}: {:#?}", details()))
+    }
+
+    /// Searches the journals until the summary begins with a text.
+    #[track_caller]
+    fn search(&self, text: &str, summary: &str) -> Value {
+        let request = json!({ "text": text });
+        let search = || {
+            self.cluster
+                .post(0, "/api/v1/activity/search", &request)
+                .ok()
+        };
+
+        // Agents refuse searches that come too often.
+        let is_found = || {
+            std::thread::sleep(Duration::from_millis(300));
+            search().filter(|it| it["summary"].as_str().unwrap().starts_with(summary))
+        };
+        wait_for(summary, LIMIT, is_found).unwrap_or_else(|_| panic!("{summary}: {:#?}", search()))
+    }
+}
+
+/// Returns the texts under a key of the items of a list.
+fn column<'a>(list: &'a Value, key: &str) -> Vec<&'a str> {
+    let items = list.as_array().unwrap().iter();
+    items.map(|item| item[key].as_str().unwrap()).collect()
+}
+
+fn commands(details: &Value) -> Vec<&str> {
+    column(&details["activity"]["commands"], "command")
+}
+
+fn command<'a>(details: &'a Value, text: &str) -> &'a Value {
+    let index = commands(details).iter().position(|it| *it == text);
+    &details["activity"]["commands"][index.unwrap()]
+}
+
+#[track_caller]
+fn assert_in_order(text: &str, expected: &[String]) {
+    let mut rest = text;
+    for part in expected {
+        let found = rest.split_once(part.as_str());
+        rest = found
+            .unwrap_or_else(|| panic!("`{part}` is missing or out of order in {text}"))
+            .1;
+    }
+}
+
+#[test]
+fn incident_keeps_all_commands_without_its_node_and_with_a_new_member() {
+    let Some(mut fleet) = Fleet::start("journal-intrusion", 3) else {
+        return;
+    };
+    let mut web = fleet.node("web", 1, json!({}));
+    let database = fleet.node("database", 2, json!({}));
+    let server = TcpListener::bind("127.0.0.1:0").unwrap();
+    let port = server.local_addr().unwrap().port();
+
+    // The same file runs on the other host under a name for which no rule alerts.
+    let program = [fs::read("/bin/sleep").unwrap(), b"of this test".to_vec()].concat();
+    fs::write(fleet.scratch.join("program"), program).unwrap();
+    fleet.run(&database, "install program renamed; ./renamed 0.2");
+
+    // The intruder's first warning is the twentieth command. The implant has a connection, and ends
+    // by itself if the test fails.
+    let quiet = |numbers: std::ops::Range<u32>| numbers.map(|number| format!("sleep 0.0{number}"));
+    let mut expected = Vec::from_iter(quiet(10..24));
+    expected.extend(
+        [
+            "mkdir .ssh",
+            "cp program .ssh/id_rsa",
+            "wc .ssh/id_rsa",
+            "ls absent",
+            "install program implant",
+            "true alarm",
+            "curl -s -u deploy:*** --max-time 0.2 http://127.0.0.1:PORT/upload",
+        ]
+        .map(|it| it.replace("PORT", &port.to_string())),
+    );
+    expected.extend(quiet(30..38));
+    expected.push("implant 300".to_owned());
+
+    let script = expected
+        .join("\n")
+        .replace("***", PASSWORD)
+        .replace("true alarm", "/bin/true alarm");
+    let start_implant = format!(
+        "echo key >>/proc/self/cwd/.ssh/authorized_keys
+         ./implant 300 <>/dev/tcp/127.0.0.1/{port} >&- 2>&- & echo $! >pid"
+    );
+    fleet.run(&web, &script.replace("implant 300", &start_implant));
+    let id = fleet.incident_of("web");
+    let details = fleet.wait_for_command(0, &id, "implant 300");
+
+    // What else ran?
+    assert_eq!(expected.len(), 30);
+    assert_in_order(&commands(&details).join("\n"), &expected);
+    assert_eq!(command(&details, "ls absent")["failure"], "exit status 2");
+    assert_eq!(command(&details, "true alarm")["findings"], json!([0]));
+    assert_eq!(
+        command(&details, &expected[20])["connections"],
+        json!([format!("127.0.0.1:{port}")])
+    );
+
+    // The script belongs to the origin of this test, which is older than the agent.
+    let gaps = details["activity"]["gaps"].as_array().unwrap();
+    assert!(
+        gaps.iter()
+            .all(|it| it.as_str().unwrap().ends_with("the agent was not running."))
+    );
+
+    // What must be cleaned up?
+    let path = |name: &str| fleet.scratch.join(name).display().to_string();
+    let cleanup = &details["activity"]["cleanup"];
+    assert_eq!(column(cleanup, "kind"), ["key", "secret"]);
+    assert_eq!(
+        column(cleanup, "path"),
+        [path(".ssh/authorized_keys"), path(".ssh/id_rsa")]
+    );
+
+    // What do I look for, and where else is it? The other host has sent nothing by itself.
+    let mut indicators = details["activity"]["indicators"].as_array().unwrap().iter();
+    let hash = indicators
+        .find(|it| it["source"] == path("implant"))
+        .unwrap();
+    let sum = Command::new("sha256sum")
+        .arg(path("program"))
+        .output()
+        .unwrap();
+    let sum = String::from_utf8_lossy(&sum.stdout[..64]).into_owned();
+    assert_eq!(
+        (&hash["value"], &hash["routine"]),
+        (&json!(sum), &json!(false))
+    );
+
+    let found = fleet.search(&sum, "on 2 hosts; 2 of 2 searched, back to ");
+    let renamed = format!("renamed 0.2 → {}", path("renamed"));
+    assert_eq!(column(&found["matches"], "activity")[0], renamed);
+    assert!(fleet.ctl(&["activity", "search", &sum]).contains(&renamed));
+    let audit = fleet.cluster.get(0, "/api/v1/audit").unwrap().to_string();
+    assert!(audit.contains("search activity") && audit.contains(&sum));
+
+    let metrics = database.agent.metrics().unwrap();
+    assert!(metric_sum(&metrics, "tiercel_agent_journal_entries_total") > 0);
+    assert_eq!(
+        metric_sum(&metrics, "tiercel_agent_journal_entries_sent_total"),
+        0
+    );
+
+    // The password is in neither journal nor activity. The search also reads compressed files.
+    fleet.search("deploy:***", "on 1 host");
+    fleet.search(PASSWORD, "not found; 2 of 2");
+    assert!(!details.to_string().contains(PASSWORD));
+
+    // Once the other host has an incident too, the file relates the two.
+    fleet.run(&database, "/bin/true alarm");
+    fleet.wait_for_command(0, &fleet.incident_of("database"), "renamed 0.2");
+    let related = &fleet.wait_for_command(0, &id, "implant 300")["related"];
+    assert_eq!(column(related, "relation"), ["same_indicator"]);
+
+    // Is it still running?
+    let processes = format!("/api/v1/incidents/{id}/processes");
+    let running = fleet.cluster.get(0, &processes).unwrap();
+    assert_eq!(column(&running["processes"], "command"), ["implant 300"]);
+    let socket = running["processes"][0]["sockets"][0].as_str().unwrap();
+    assert!(
+        socket.ends_with(&format!("->127.0.0.1:{port}")),
+        "{running}"
+    );
+    assert_in_order(&fleet.ctl(&["incidents", "show", &id]), &expected);
+
+    let resolved = fleet.ctl(&[
+        "incidents",
+        "resolve",
+        &id,
+        "--classification",
+        "true_positive",
+    ]);
+    assert!(
+        resolved.contains("warning: still running: implant 300"),
+        "{resolved}"
+    );
+    fleet.run(&database, "kill $(cat pid)");
+    let has_ended = || {
+        fleet
+            .cluster
+            .get(0, &processes)
+            .ok()
+            .filter(|it| it["total"] == 0)
+    };
+    assert_eq!(
+        wait_for("the end", LIMIT, has_ended).unwrap()["hosts_checked"],
+        1
+    );
+
+    // Root removes the agent with its journal. The page then says what it cannot know.
+    web.agent.kill().unwrap();
+    fs::remove_dir_all(fleet.scratch.join("web/spool")).unwrap();
+    let running = fleet.cluster.get(0, &processes).unwrap();
+    assert_eq!(column(&running["missing"], "hostname"), ["web"]);
+    fleet.search(&sum, "on 1 host; 1 of 2 searched");
+
+    // The snapshots remove the activity from the log, so the new member must copy it from the others.
+    for member in 0..3 {
+        fleet
+            .cluster
+            .post(member, "/api/v1/cluster/snapshot", &json!({}))
+            .unwrap();
+    }
+    fleet.cluster.replace(2, 0, &fleet.pki, LIMIT).unwrap();
+    let details = fleet.wait_for_command(2, &id, "sleep 0.010");
+    assert_in_order(&commands(&details).join("\n"), &expected);
+
+    let export = fleet
+        .cluster
+        .fetch(2, &format!("/api/v1/incidents/{id}/export"))
+        .unwrap();
+    assert_in_order(
+        &String::from_utf8(export).unwrap().replace('\\', ""),
+        &expected,
+    );
+}
+
+#[test]
+fn restarted_agent_goes_on_sending_and_admits_its_absence() {
+    let Some(fleet) = Fleet::start("journal-restart", 1) else {
+        return;
+    };
+    let json_file = fleet.scratch.join("journal.jsonl");
+    let mut web = fleet.node("web", 0, json!({ "json_file": json_file }));
+    fleet.run(&web, "uname -r; /bin/true alarm");
+    let id = fleet.incident_of("web");
+    fleet.wait_for_command(0, &id, "uname -r");
+
+    web.agent.terminate().unwrap();
+    web.agent.restart().unwrap();
+    fleet.run(&web, "uname -m");
+    let details = fleet.wait_for_command(0, &id, "uname -m");
+    assert_eq!(command(&details, "uname -r")["runs"], 1);
+    let gaps = details["activity"]["gaps"].to_string();
+    assert!(gaps.contains("the agent was not running"), "{gaps}");
+
+    // A SIEM gets each entry once.
+    let lines = fs::read_to_string(json_file).unwrap();
+    let entries = lines
+        .lines()
+        .map(|line| serde_json::from_str::<Value>(line).unwrap());
+    let unames =
+        entries.filter(|it| it["proc.exepath"] == "/usr/bin/uname" && it["kind"] == "exec");
+    assert_eq!(
+        column(&unames.collect(), "proc.cmdline"),
+        ["uname -r", "uname -m"]
+    );
+}
+
+#[test]
+fn failing_journal_stops_no_alert_and_shows_in_health() {
+    let Some(fleet) = Fleet::start("journal-disk", 1) else {
+        return;
+    };
+    let disk = SmallDisk::mount(&fleet.scratch.join("disk"), 2 << 20).unwrap();
+    let web = fleet.node("web", 0, json!({ "directory": disk.path() }));
+
+    // Raises alerts until the health report has a text. The agent stays ready.
+    let alarm_until = |text: &str| {
+        let has_text = || {
+            let before = web.agent.alerts().len();
+            fleet.run(&web, "/bin/true alarm");
+            wait_for("the alert", LIMIT, || {
+                (web.agent.alerts().len() > before).then_some(())
+            })
+            .unwrap();
+            get(web.agent.status(), "/readyz")
+                .ok()
+                .filter(|(_, report)| report.contains(text))
+        };
+        let (status, report) = wait_for(text, LIMIT, has_text).unwrap();
+        assert_eq!(status, 200, "{report}");
+    };
+
+    // Even with a full disk, the incident gets its further commands.
+    disk.fill().unwrap();
+    alarm_until("No space left on device");
+    fleet.run(&web, "uname -s");
+    fleet.wait_for_command(0, &fleet.incident_of("web"), "uname -s");
+    disk.free().unwrap();
+
+    let hung = web.agent.daemon().pause_thread("journal").unwrap();
+    alarm_until("the journal makes no progress");
+    drop(hung);
+
+    // The search finds the damage, and still finds what is intact.
+    fleet.run(&web, "uname -v");
+    fleet.search("uname -v", "on 1 host");
+    fs::write(disk.path().join("0000000001-share.segment"), "no record").unwrap();
+    let found = fleet.search("uname -v", "on 1 host");
+    assert_eq!(
+        found["searched"][0]["limits"],
+        json!(["its journal has gaps"])
+    );
+    alarm_until("is damaged");
+}
+
+#[test]
+fn page_says_that_a_host_keeps_no_journal() {
+    let Some(fleet) = Fleet::start("journal-off", 1) else {
+        return;
+    };
+    let web = fleet.node("web", 0, json!({ "enabled": false }));
+    fleet.run(&web, "uname -r; /bin/true alarm");
+
+    let path = format!("/api/v1/incidents/{}", fleet.incident_of("web"));
+    let has_alert = || {
+        fleet
+            .cluster
+            .get(0, &path)
+            .ok()
+            .filter(|it| !commands(it).is_empty())
+    };
+    let details = wait_for("the alert", LIMIT, has_alert).unwrap();
+    assert_eq!(commands(&details), ["true alarm"]);
+    let gaps = details["activity"]["gaps"].to_string();
+    assert!(
+        gaps.contains("Only commands with an alert are known of web"),
+        "{gaps}"
+    );
+
+    let found = fleet.search("uname", "not found; 0 of 1 searched");
+    assert_eq!(
+        column(&found["missing"], "reason"),
+        ["its journal is disabled"]
+    );
+    assert!(!fleet.scratch.join("web/spool/journal").exists());
+}
