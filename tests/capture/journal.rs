@@ -13,7 +13,7 @@ use tiercel_tests::harness::{
     Agent, AgentSetup, Cluster, ClusterSetup, Pki, Scope, Scratch, SmallDisk, WebhookReceiver,
     binary, get, metric_sum, missing_kernel_support, run_bounded, skip, wait_for,
 };
-use tiercel_tls::Role;
+use tiercel_tls::{Role, TlsFiles};
 
 const LIMIT: Duration = Duration::from_secs(120);
 
@@ -30,6 +30,7 @@ const RULES: &str = "
 struct Fleet {
     cluster: Cluster,
     pki: Pki,
+    operator: TlsFiles,
     scratch: Scratch,
     _receiver: WebhookReceiver,
 }
@@ -57,6 +58,7 @@ impl Fleet {
 
         Some(Self {
             cluster: Cluster::start(scratch.path(), &pki, &setup).unwrap(),
+            operator: pki.issue(Role::Client, "ada").unwrap(),
             pki,
             scratch,
             _receiver: receiver,
@@ -96,7 +98,6 @@ impl Fleet {
 
     /// Returns all that `tiercelctl` prints.
     fn ctl(&self, arguments: &[&str]) -> String {
-        let operator = self.pki.issue(Role::Client, "ada").unwrap();
         let mut command = Command::new(binary("tiercelctl").unwrap());
         command
             .args(arguments)
@@ -104,9 +105,9 @@ impl Fleet {
                 "TIERCEL_SERVER",
                 format!("https://{}", self.cluster.api_addresses()[0]),
             )
-            .env("TIERCEL_CA", operator.ca)
-            .env("TIERCEL_CERT", operator.certificate)
-            .env("TIERCEL_KEY", operator.key);
+            .env("TIERCEL_CA", &self.operator.ca)
+            .env("TIERCEL_CERT", &self.operator.certificate)
+            .env("TIERCEL_KEY", &self.operator.key);
         let output = run_bounded(&mut command, LIMIT).unwrap();
         String::from_utf8([output.stdout, output.stderr].concat()).unwrap()
     }
