@@ -27,9 +27,10 @@ pub const RESPONSE_BYTES_MAX: usize = 64 << 10;
 /// The output field in which the history keeps the entries of an activity; see [`pack`].
 pub const ENTRIES_FIELD: &str = "activity.entries";
 
-/// The directories of programs that packages install.
-const SYSTEM_DIRECTORIES: [&str; 9] = [
+/// The directories of programs that packages install. Each login runs the scripts in `update-motd.d`.
+const SYSTEM_DIRECTORIES: [&str; 10] = [
     "/bin/",
+    "/etc/update-motd.d/",
     "/lib/",
     "/lib64/",
     "/sbin/",

@@ -402,9 +402,22 @@ fn long_intrusion_is_complete_after_its_agent_and_its_journal_are_gone() {
             "/var/spool/cron/crontabs/deploy",
             "/tmp/fontd",
             "/home/deploy/.ssh/id_ed25519",
-            "/etc/shadow"
+            "/etc/shadow",
+            "/home/deploy/.cache/fonts/k"
         ]
     );
+
+    // The banner of the login is no indicator, and the address of the login is found.
+    let notable = items(&activity["indicators"])
+        .iter()
+        .filter(|it| it["routine"] == false);
+    assert_eq!(
+        Vec::from_iter(notable.map(|it| text(&it["source"]))),
+        ["/tmp/fontd", "curl", "curl", "the login", "curl"]
+    );
+    let address = json!({"text": "198.51.100.30"});
+    let found = lab.post("/api/v1/activity/search", &address).unwrap();
+    assert_eq!(found["matches"][0]["hostname"], "app-1", "{found}");
 
     // A program that has exited is found by its path, which the unit of the agent must permit.
     assert!(

@@ -1,5 +1,10 @@
 //! Activity and searches with simulated agents: a large fleet, hostile agents, and users with a scope.
 
+#![expect(
+    clippy::print_stdout,
+    reason = "the tests with a large fleet report what they have measured"
+)]
+
 use std::time::{Duration, Instant};
 
 use futures::future::join_all;
@@ -218,7 +223,7 @@ fn search_ends_in_time_and_names_the_agents_that_are_missing() {
 }
 
 #[test]
-fn search_of_a_thousand_agents_does_so_too() {
+fn search_of_a_thousand_agents_ends_in_time() {
     check_search(1_000);
 }
 

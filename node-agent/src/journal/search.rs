@@ -79,6 +79,7 @@ struct Search {
     needle: Needle,
     /// Whether all entries are decoded, to find the programs that have no hash.
     is_for_hash: bool,
+    is_for_address: bool,
     about_journal: Finder<'static>,
     origins: FxHashMap<Bytes, OriginMatches>,
     /// The time of the latest entry which says that entries before it are missing.
@@ -92,6 +93,7 @@ pub(crate) fn search(reader: &Reader, text: &str, deadline: Instant) -> io::Resu
     let mut search = Search {
         needle: Needle::new(text),
         is_for_hash: is_sha256(text),
+        is_for_address: text.parse::<IpAddr>().is_ok(),
         about_journal: Finder::new(&**JOURNAL_ORIGIN).into_owned(),
         origins: FxHashMap::default(),
         latest_gap_micros: 0,
@@ -141,10 +143,25 @@ impl Search {
             let is_unhashed = entry.kind() == Kind::Exec && entry.hashed_files().count() < files;
             self.result.lacks_hashes |= self.is_for_hash && is_unhashed;
 
-            if entry.texts().iter().any(|text| self.needle.is_in(text)) {
+            let has_text = entry.texts().iter().any(|text| self.needle.is_in(text));
+            if has_text || self.is_command_of_login(&entry) {
                 self.add(entry);
             }
         }
+    }
+
+    /// Returns whether an entry is a command of somebody who has logged in from the wanted address.
+    fn is_command_of_login(&self, entry: &JournalEntry) -> bool {
+        let is_candidate = self.is_for_address
+            && entry.kind() == Kind::Exec
+            && self.needle.may_be_in(&entry.origin);
+        if !is_candidate {
+            return false;
+        }
+
+        let origin = decode_origin(entry);
+        let addresses = origin.fields.get("origin.address");
+        addresses.is_some_and(|addresses| self.needle.is_in(addresses))
     }
 
     fn add(&mut self, mut entry: JournalEntry) {

@@ -231,6 +231,27 @@ fn search_without_time_says_that_it_has_covered_nothing() {
 }
 
 #[test]
+fn search_for_an_address_finds_the_logins_from_it() {
+    let mut files = Files::new();
+    let start = files.start;
+    let login = |address: &str, command| {
+        let mut origin = origin("ann");
+        origin
+            .fields
+            .insert("origin.address".into(), address.into());
+        JournalEntry {
+            origin: encode_origin(&origin),
+            ..exec("ann", start, command)
+        }
+    };
+    files.add(&[login("192.0.2.1", "id"), login("192.0.2.17", "uname")]);
+
+    let found = files.search("192.0.2.1").origins.into_iter();
+    let latest = Vec::from_iter(found.filter_map(|matches| matches.latest));
+    assert_eq!(texts(&latest), ["id"]);
+}
+
+#[test]
 fn addresses_and_domains_match_only_as_a_whole() {
     for (needle, text, is_found) in [
         ("192.0.2.1", "192.0.2.1:80", true),

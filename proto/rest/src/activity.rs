@@ -137,7 +137,7 @@ string_enum! {
     /// Why a file of an incident matters. A `secret` was read, and all others were written. `key`:
     /// authorized SSH keys. `job`: a scheduled job. `unit`: a service or timer. `account`: users,
     /// groups or rights. `startup`: read at each login or start of a program. `program`: it was also
-    /// run, or has got the setuid bit.
+    /// run, or has got the setuid bit. `copy`: a program such as `cp` has put a secret into it.
     pub enum CleanupKind {
         Key = "key",
         Job = "job",
@@ -146,6 +146,7 @@ string_enum! {
         Startup = "startup",
         Program = "program",
         Secret = "secret",
+        Copy = "copy",
     }
 }
 

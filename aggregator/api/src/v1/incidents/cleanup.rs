@@ -1,5 +1,5 @@
 //! What must be cleaned up after an incident: the places of persistence that it has written, the
-//! programs that it has left, and the secrets that it has read.
+//! programs that it has left, and the secrets that it has read or copied.
 
 use std::collections::HashSet;
 
@@ -84,6 +84,12 @@ const AUTHENTICATORS: [&str; 16] = [
     "usermod",
 ];
 
+/// The programs whose output has what they have read. What any other reader of a secret writes is
+/// mostly its log.
+const COPIERS: [&str; 10] = [
+    "base64", "cat", "cp", "dd", "gzip", "install", "rsync", "tar", "xz", "zip",
+];
+
 /// Returns the files by kind, and within a kind in the order of their first use.
 pub(super) fn find(entries: &[Recorded], alerts: &[Alerted]) -> Vec<rest::Cleanup> {
     let execs = entries.iter().filter(|it| it.entry.kind() == Kind::Exec);
@@ -95,11 +101,24 @@ pub(super) fn find(entries: &[Recorded], alerts: &[Alerted]) -> Vec<rest::Cleanu
         kind_of_written(path).or(is_program.then_some(CleanupKind::Program))
     };
 
+    // The write can come before the read, because a shell opens the output before the exec.
+    let copying_processes: HashSet<_> = entries
+        .iter()
+        .filter(|it| it.entry.kind() == Kind::ReadSecret)
+        .filter(|it| is_one_of(&COPIERS, &it.entry.command_line))
+        .map(|it| (&it.hostname, it.entry.pid))
+        .collect();
+
     let mut found = Vec::new();
     for Recorded { hostname, entry } in entries {
+        // A process chooses its name, so an intruder can keep a secret off this list. Its command still
+        // shows the file.
+        let is_authenticator = is_one_of(&AUTHENTICATORS, &entry.command_line);
+        let is_copying = copying_processes.contains(&(hostname, entry.pid));
+
         let kind = match entry.kind() {
-            Kind::Write => written_kind(&entry.target),
-            Kind::ReadSecret if !is_authenticator(&entry.command_line) => Some(CleanupKind::Secret),
+            Kind::Write => written_kind(&entry.target).or(is_copying.then_some(CleanupKind::Copy)),
+            Kind::ReadSecret if !is_authenticator => Some(CleanupKind::Secret),
             Kind::ReadSecret
             | Kind::Gap
             | Kind::Eviction
@@ -215,9 +234,7 @@ fn kind_of_written(path: &str) -> Option<CleanupKind> {
     }
 }
 
-/// A process chooses its name, so an intruder can keep a secret off this list. Its command still shows
-/// the file.
-fn is_authenticator(command_line: &str) -> bool {
+fn is_one_of(programs: &[&str], command_line: &str) -> bool {
     let program = command_line.split([' ', ':', '-']).next();
-    program.is_some_and(|program| AUTHENTICATORS.contains(&program))
+    program.is_some_and(|program| programs.contains(&program))
 }

@@ -65,7 +65,8 @@ export function Artifacts({
         What its alerts name{" "}
         <span class="dim">
           compared by time of receipt with the alerts in the history
-          {data.value?.complete === false && ", of which a part was not searched"}
+          {data.value?.complete === false && ", of which a part was not searched"}; “Where else?”
+          also finds what has raised no alert
         </span>
       </h2>
       <Loaded data={data} rows={3}>

@@ -3,7 +3,7 @@ import { useState } from "preact/hooks";
 import { reasonOf, request } from "../../api/client";
 import { may, missingPermission } from "../../api/session";
 import type { ActivitySearch, Cleanup as File, Indicator } from "../../api/types";
-import { count, moment, plural, visible } from "../../format";
+import { count, moment, visible } from "../../format";
 
 const KINDS = { hash: "SHA-256", url: "URL", domain: "Domain", address: "Address" };
 
@@ -15,6 +15,7 @@ const FILE_KINDS = {
   startup: "Start-up",
   program: "Program",
   secret: "Secret",
+  copy: "Its copy",
 };
 
 /** This many hosts are named for each reason why they were not searched. */
@@ -114,7 +115,7 @@ function Found({ search: { summary, matches, searched, missing } }: { search: Ac
             {visible([hostname, origin].filter(Boolean).join(", "))}:{" "}
             <code>{visible(activity)}</code>{" "}
             <span class="dim">
-              {visible(user)} · {entries > 1 && `${plural(entries, "time")}, last `}
+              {visible(user)} · {entries > 1 && `${count(entries)} entries, last `}
               {moment(last_seen)}
             </span>
           </li>
