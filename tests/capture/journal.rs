@@ -15,6 +15,9 @@ use tiercel_tests::harness::{
 };
 use tiercel_tls::{Role, TlsFiles};
 
+use crate::containers::engine::Engine;
+use crate::containers::image;
+
 const LIMIT: Duration = Duration::from_secs(120);
 
 const PASSWORD: &str = "planted-7Hq2";
@@ -69,6 +72,16 @@ impl Fleet {
     fn node(&self, name: &str, member: usize, journal: Value) -> Node {
         let test = self.scratch.path().file_name().unwrap().to_string_lossy();
         let scope = Scope::create(&format!("{test}-{name}")).unwrap();
+        self.node_with(name, member, scope, |config| config["journal"] = journal)
+    }
+
+    fn node_with(
+        &self,
+        name: &str,
+        member: usize,
+        scope: Scope,
+        configure: impl FnOnce(&mut Value),
+    ) -> Node {
         let identity = self.pki.issue(Role::Agent, name).unwrap();
         let setup = AgentSetup {
             rules: vec![self.scratch.write("rules.yaml", RULES).unwrap()],
@@ -77,15 +90,13 @@ impl Fleet {
         };
         let agent = Agent::start_with(&self.scratch.join(name), &setup, |config| {
             config["node"] = json!({ "name": name });
-            config["journal"] = journal;
-        });
+            configure(config);
+        })
+        .unwrap();
 
         let is_listed = || self.cluster.get(0, &format!("/api/v1/agents/{name}")).ok();
         wait_for(name, LIMIT, is_listed).unwrap();
-        Node {
-            agent: agent.unwrap(),
-            scope,
-        }
+        Node { agent, scope }
     }
 
     /// Runs a script where an agent sees it, in the directory of the test.
@@ -447,6 +458,64 @@ fn failing_journal_stops_no_alert_and_shows_in_health() {
         json!(["its journal has gaps"])
     );
     alarm_until("is damaged");
+}
+
+#[test]
+fn incident_of_a_container_has_its_commands_and_none_of_its_neighbour() {
+    const TEST: &str = "journal-docker";
+    if !Path::new("/usr/sbin/dockerd").exists() {
+        return skip(TEST, "dockerd is not installed");
+    }
+    let Some(fleet) = Fleet::start(TEST, 1) else {
+        return;
+    };
+
+    // Containers detach from their engine. As a subreaper, this test keeps them in its process tree.
+    nix::sys::prctl::set_child_subreaper(true).unwrap();
+    let engine = Engine::docker(&fleet.scratch).unwrap();
+    if let Err(why) = engine.prepare(&image::layer(&fleet.scratch)) {
+        return skip(TEST, &format!("Docker cannot run a container here: {why}"));
+    }
+    let _web = fleet.node_with("web", 0, Scope::ProcessTree, |config| {
+        config["containers"] = engine.section();
+        config["containers"]["metadata_timeout"] = "10s".into();
+    });
+
+    let run = |name: &str, script: &str| {
+        let options = [
+            "run",
+            "-d",
+            "--rm",
+            "--stop-timeout=0",
+            "--network=none",
+            "--name",
+            name,
+        ];
+        let command = [image::IMAGE, "/bin/sh", "-c", script];
+        engine.run(&[&options[..], &command[..]].concat()).unwrap();
+    };
+    run("blog", "/bin/seq 7; exec /bin/sleep 200");
+    run("shop", "/bin/seq 1; /bin/true alarm; exec /bin/sleep 300");
+
+    let id = fleet.incident_of("web");
+    let details = fleet.wait_for_command(0, &id, "sleep 300");
+    let commands = commands(&details);
+    assert!(
+        commands.ends_with(&["seq 1", "true alarm", "sleep 300"]),
+        "{commands:?}"
+    );
+    assert!(!commands.contains(&"seq 7"), "{commands:?}");
+
+    let processes = format!("/api/v1/incidents/{id}/processes");
+    let running = fleet.cluster.get(0, &processes).unwrap();
+    assert_eq!(column(&running["processes"], "command"), ["sleep 300"]);
+
+    let found = fleet.search("sleep 200", "on 1 host");
+    assert!(
+        column(&found["matches"], "origin").contains(&"container blog"),
+        "{found:#}"
+    );
+    engine.run(&["rm", "--force", "blog", "shop"]).unwrap();
 }
 
 #[test]

@@ -8,9 +8,9 @@
 
 mod containerd;
 mod cri;
-mod engine;
+pub(crate) mod engine;
 mod faults;
-mod image;
+pub(crate) mod image;
 mod runtimes;
 
 use std::fs;
