@@ -282,7 +282,9 @@ fn intrusion_on_two_hosts_is_three_linked_rows() {
     };
     let id = |details: &Value| text(&details["incident"]["id"]).to_owned();
     assert_eq!(related(&login), [id(&web_server), id(&job)].into());
-    assert_eq!(related(&web_server), [id(&login)].into());
+
+    // The job downloads the same URL as the web server did.
+    assert_eq!(related(&web_server), [id(&login), id(&job)].into());
 
     // Each incident pages. Those of the web server and of the login begin with a warning, and page
     // again when a more severe alert follows.

@@ -57,6 +57,14 @@ impl Setup {
         Self::with_config(test, |_| ())
     }
 
+    /// Starts an agent whose rules alone decide whether it captures system calls. A journal always
+    /// needs some.
+    fn without_journal(test: &str) -> Option<Self> {
+        Self::with_config(test, |config| {
+            config["journal"] = json!({ "enabled": false })
+        })
+    }
+
     /// Starts an agent with changes to its configuration.
     fn with_config(test: &str, change: impl FnOnce(&mut Value)) -> Option<Self> {
         if let Some(why) = missing_kernel_support() {
@@ -276,7 +284,7 @@ fn check_shared_program(test: &str, file_system: &str) {
     if missing_kernel_support().is_none() {
         mount_privately(file_system, "/sys/kernel/tracing");
     }
-    let Some(setup) = Setup::new(test) else {
+    let Some(setup) = Setup::without_journal(test) else {
         return;
     };
 
@@ -441,7 +449,7 @@ fn capabilities(pid: u32) -> Vec<[u64; 3]> {
 
 #[test]
 fn agent_works_with_reduced_privileges() {
-    let Some(setup) = Setup::new("agent_works_with_reduced_privileges") else {
+    let Some(setup) = Setup::without_journal("agent_works_with_reduced_privileges") else {
         return;
     };
 

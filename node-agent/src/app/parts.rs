@@ -17,7 +17,6 @@ use crate::capture::{KernelOptions, RequiredSyscalls, SelfProtectionLevel, Sourc
 use crate::config::{CaptureSource, Config, FallbackConfig, UplinkConfig};
 use crate::detect::actor::{AlertForwarder, Dependencies, DetectActor};
 use crate::detect::{Detector, default_threads};
-
 use crate::indicators::IndicatorFiles;
 use crate::input::Input;
 use crate::journal::{self, Journal, Recorder};
@@ -245,7 +244,6 @@ fn open_input(
 
 fn start_journal(
     config: &Config,
-
     uplink: Option<&UplinkHandle>,
 ) -> anyhow::Result<Option<Journal>> {
     let Some(settings) = config.active_journal() else {
@@ -253,7 +251,6 @@ fn start_journal(
     };
     let dependencies = journal::Dependencies {
         redactor: config.redactor.clone(),
-
         uplink: uplink.cloned(),
     };
     let journal = Journal::start(settings, dependencies).context("failed to start the journal")?;

@@ -27,9 +27,16 @@ fn example_shows_the_defaults() {
     let example = parse(&certificates.replace_all(example, "/dev/null")).unwrap();
     let default = parse("").unwrap();
     assert_eq!(example.uplink.as_ref().unwrap().spool.max_size, 512 << 20);
+
+    // There is a journal only with an uplink, so its defaults are compared with one.
+    let uplink = "uplink: {aggregators: ['a:1'], tls: {ca_file: /dev/null, cert_file: /dev/null, key_file: /dev/null}}";
+    assert!(example.journal.is_some());
+    assert_eq!(example.journal, parse(uplink).unwrap().journal);
+
     assert_eq!(
         Config {
             uplink: None,
+            journal: None,
             keys: default.keys.clone(),
             ..example
         },

@@ -57,7 +57,6 @@ pub(super) enum Action {
 pub(super) struct Observation {
     pub(super) time: Timestamp,
     pub(super) process: Arc<Process>,
-
     pub(super) action: Action,
 }
 
@@ -176,7 +175,6 @@ impl Recorder {
         self.queue.push(Observation {
             time: event.time,
             process: Arc::clone(&event.process),
-
             action,
         });
     }

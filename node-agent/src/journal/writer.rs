@@ -32,9 +32,10 @@ use crate::uplink::spool::atomic_file::{self, Durability, FILE_MODE};
 /// The pause between two rounds. An intruder who kills the agent erases about this much.
 const ROUND_PAUSE: Duration = Duration::from_millis(100);
 
-/// How long an exec waits for its hashes. Later entries wait behind it, up to this many.
-const HASH_WAIT: Duration = Duration::from_secs(1);
-const HELD_MAX: usize = 1_024;
+/// How long an exec waits for its hashes, which can take seconds on an overloaded node. Later entries
+/// wait behind it, up to this many.
+const HASH_WAIT: Duration = Duration::from_secs(5);
+const HELD_MAX: usize = 512;
 
 /// Entries are built and written in steps of this many, which bounds their memory and the size of a
 /// segment.

@@ -143,12 +143,23 @@ impl Year {
     /// All members are lost right after a backup. Three new ones take over, the first of them at an
     /// address that the agents know.
     fn restore(&mut self) {
-        self.site.run("echo > alerts-are-stored");
-        self.site.pass_days(1);
+        // A backup that becomes due through the jump of a whole day may still have the time from before
+        // the jump, and restoring it would rightly raise a warning. So the last minutes pass separately.
+        const LAST_SECONDS: i64 = 240;
+        self.site.move_clocks(DAY - LAST_SECONDS);
+        let confirm = "tiercelctl cluster confirm-time";
+        self.site.expect(confirm, "the time of the cluster is");
+        let since = self.site.run("date -u +tiercel-%Y%m%dT%H%M%SZ.backup");
+        self.site.move_clocks(LAST_SECONDS);
+        self.site.expect(confirm, "the time of the cluster is");
         self.day += 1;
-        let newer =
-            "find backups -name '*.backup' -newer alerts-are-stored | sort | tail -1 | grep .";
-        let backup = self.site.expect(newer, "");
+
+        // The name of a backup says when it began.
+        let later = format!(
+            "find backups -name '*.backup' | sort | awk -F/ '$NF > \"{}\"' | tail -1 | grep .",
+            since.trim()
+        );
+        let backup = self.site.expect(&later, "");
 
         let lost = self.site.members.clone();
         let listen = self.site.machine(&lost[0]).config["listen"].clone();

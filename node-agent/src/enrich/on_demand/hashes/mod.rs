@@ -283,7 +283,8 @@ impl State {
             return None;
         }
 
-        let debt = self.debt();
+        // The journal pays its debt more slowly, but may hash as much in a row as detection.
+        let debt = self.debt() * DEBT_FACTOR / self.debt_factor();
         if debt <= DEBT_OF_LARGE_FILES_MAX {
             Some(FILE_BYTES_MAX)
         } else {
@@ -296,12 +297,15 @@ impl State {
         self.paid_at.unwrap_or(now).saturating_duration_since(now)
     }
 
-    fn charge(&mut self, took: Duration) {
-        let factor = match self.purpose {
+    fn debt_factor(&self) -> u32 {
+        match self.purpose {
             Purpose::Detection => DEBT_FACTOR,
             Purpose::Journal => JOURNAL_DEBT_FACTOR,
-        };
-        self.paid_at = Some(Instant::now() + self.debt() + took * factor);
+        }
+    }
+
+    fn charge(&mut self, took: Duration) {
+        self.paid_at = Some(Instant::now() + self.debt() + took * self.debt_factor());
     }
 }
 
