@@ -50,4 +50,5 @@ pub mod seccomp;
 pub mod self_protection;
 pub mod shutdown;
 pub mod status;
+mod time_debt;
 pub mod uplink;

@@ -24,6 +24,9 @@ pub const TEXT_BYTES_MAX: usize = 4 << 10;
 /// Limit for an encoded [`AgentResponse`](crate::v1::AgentResponse).
 pub const RESPONSE_BYTES_MAX: usize = 64 << 10;
 
+/// Limit for the encoded answer in such a response. The rest is for the ID and the framing.
+pub const ANSWER_BYTES_MAX: usize = RESPONSE_BYTES_MAX - 64;
+
 /// The output field in which the history keeps the entries of an activity; see [`pack`].
 pub const ENTRIES_FIELD: &str = "activity.entries";
 

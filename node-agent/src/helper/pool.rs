@@ -17,6 +17,7 @@ use super::serve::Role;
 use super::worker::{Supervisor, Worker};
 use crate::health::{components, report_problem};
 use crate::metrics::counter_with;
+use crate::time_debt::TimeDebt;
 
 /// Time after which a worker counts as stuck: a thousand times what a normal lookup takes.
 const TIMEOUT: Duration = Duration::from_millis(250);
@@ -28,8 +29,8 @@ const STUCK_MAX: usize = 16;
 /// measured, not the wait for a CPU, because otherwise a busy machine would use up the budget.
 const SLOW: Duration = Duration::from_millis(20);
 
-/// The time budget is kept as a debt: a slow lookup adds this multiple of its duration, and each
-/// passing second removes one second. So slow lookups take at most a third of the time.
+/// A slow lookup adds this multiple of its duration to the debt, so slow lookups take at most a
+/// third of the time.
 const SLOW_FACTOR: u32 = 3;
 
 /// Lookups are rejected while the debt is larger than this. It allows about two timeouts in a row.
@@ -46,7 +47,7 @@ const RETRY: Duration = Duration::from_secs(20);
 static POOL: Mutex<Pool> = Mutex::new(Pool {
     idle: Vec::new(),
     stuck: Vec::new(),
-    paid_at: None,
+    debt: TimeDebt::NONE,
     failed_at: None,
 });
 
@@ -56,8 +57,7 @@ struct Pool {
     /// Workers that are ready: at most one for each thread that makes lookups.
     idle: Vec<Worker>,
     stuck: Vec<StuckWorker>,
-    /// The time at which the debt of the slow lookups so far will have decreased to zero.
-    paid_at: Option<Instant>,
+    debt: TimeDebt,
     /// Set if the supervisor failed to start the newest worker, so that a thread took its place.
     failed_at: Option<Instant>,
 }
@@ -114,17 +114,13 @@ impl Pool {
         let mut same_name = self.stuck.iter().filter(|stuck| stuck.name == name);
         same_name.clone().count() < STUCK_MAX
             && !same_name.any(|stuck| stuck.subject == subject)
-            && self
-                .paid_at
-                .is_none_or(|paid_at| paid_at <= Instant::now() + DEBT_MAX)
+            && self.debt.amount(Instant::now()) <= DEBT_MAX
     }
 
     /// Counts the duration of a lookup against the time budget, if the lookup was slow.
     fn charge(&mut self, took: Duration) {
         if took > SLOW {
-            let now = Instant::now();
-            let earlier_debt_paid_at = self.paid_at.map_or(now, |paid_at| paid_at.max(now));
-            self.paid_at = Some(earlier_debt_paid_at + took * SLOW_FACTOR);
+            self.debt.add(took * SLOW_FACTOR, Instant::now());
         }
     }
 }
@@ -222,7 +218,7 @@ impl<Q: Serialize, A: DeserializeOwned> Lookup<Q, A> {
 
 /// Clears the debt of slow lookups. This is for callers whose lookups delay no event.
 pub(crate) fn reset_budget() {
-    pool().paid_at = None;
+    pool().debt = TimeDebt::NONE;
 }
 
 /// Updates the component `lookups` in the agent's health report.

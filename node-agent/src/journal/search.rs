@@ -9,7 +9,7 @@ use bytes::Bytes;
 use memchr::memmem::Finder;
 use prost::Message as _;
 use rustc_hash::FxHashMap;
-use tiercel_proto::journal::{RESPONSE_BYTES_MAX, is_sha256, shorten};
+use tiercel_proto::journal::{ANSWER_BYTES_MAX, is_sha256, shorten};
 use tiercel_proto::v1::journal_entry::Kind;
 use tiercel_proto::v1::{JournalEntry, JournalMatches, OriginMatches};
 
@@ -210,8 +210,7 @@ impl Search {
             .origins
             .sort_by_key(|matches| std::cmp::Reverse(latest_time(matches)));
 
-        // The rest of the limit is for the message around the result.
-        while result.encoded_len() > RESPONSE_BYTES_MAX - 64 {
+        while result.encoded_len() > ANSWER_BYTES_MAX {
             result.origins.pop();
             result.has_more_origins = true;
         }

@@ -202,7 +202,10 @@ impl<'a> SegmentFile<'a> {
         match File::open(path) {
             Ok(file) => {
                 let length = file.metadata()?.len().min(FILE_BYTES_MAX);
-                bytes.reserve_exact(usize::try_from(length).unwrap_or_default());
+
+                // The allocator maps a block of this size on its own, and returns it when it is freed.
+                // A smaller block would stay resident.
+                bytes.reserve_exact(usize::try_from(FILE_BYTES_MAX).unwrap_or_default());
                 file.take(length).read_to_end(&mut bytes)?;
             }
             Err(error) if error.kind() == ErrorKind::NotFound => {}
@@ -460,6 +463,9 @@ impl Store {
         self.sealed_count += 1;
         fs::remove_file(&path)?;
         self.open_bytes[stream as usize] = 0;
+
+        // Compression and the bursts of a busy node leave several megabytes of free memory behind.
+        crate::memory::release_free();
 
         if has_damage || length > FILE_BYTES_MAX {
             self.append(&[gap(micros(now()), "a file of the journal was damaged")])?;

@@ -354,10 +354,11 @@ impl Writer {
             return;
         }
 
-        // A failure is tried again in a second. The writes of the entries report the disk.
+        // After a failure, the file is written again in a second.
         let json = serde_json::to_vec(&progress).expect("numbers and texts are valid JSON");
-        if atomic_file::replace(&self.followed_path(), &json, Durability::Cached).is_ok() {
-            self.saved = progress;
+        match atomic_file::replace(&self.followed_path(), &json, Durability::Cached) {
+            Ok(()) => self.saved = progress,
+            Err(error) => components().warn(COMPONENT, &self.describe(&error), LOSS_SHOWN),
         }
     }
 

@@ -17,13 +17,14 @@ use tokio::time::timeout_at;
 use crate::capture::Scope;
 use crate::detect::actor::ListProcesses;
 use crate::journal::{self, Reader};
+use crate::time_debt::TimeDebt;
 use crate::uplink::Responder;
 
 /// Limit for one search. The default size of the journal takes about as long on a slow machine.
 const SEARCH_TIME_MAX: Duration = Duration::from_secs(3);
 
-/// The time for searches is kept as a debt: each search adds this multiple of its duration, and each
-/// passing second removes one second. So searches take at most a tenth of a core in the long run.
+/// Each search adds this multiple of its duration to the debt, so searches take at most a tenth of a
+/// core in the long run.
 const DEBT_FACTOR: u32 = 10;
 const DEBT_MAX: Duration = Duration::from_mins(5);
 
@@ -32,8 +33,8 @@ const DEBT_MAX: Duration = Duration::from_mins(5);
 pub struct Requests {
     /// `None` if the journal is disabled.
     journal: Option<Reader>,
-    /// The time at which the debt will be zero. A search holds the lock, so searches take turns.
-    paid_at: Mutex<Instant>,
+    /// A search holds the lock, so searches take turns.
+    debt: Mutex<TimeDebt>,
     detect: Recipient<ListProcesses>,
     scope: Scope,
     redactor: Option<Redactor>,
@@ -43,7 +44,7 @@ impl Requests {
     pub fn new(config: &crate::config::Config, detect: Recipient<ListProcesses>) -> Self {
         Self {
             journal: config.active_journal().map(Reader::new),
-            paid_at: Mutex::new(Instant::now()),
+            debt: Mutex::default(),
             detect,
             scope: config.capture.scope.clone(),
             redactor: config.redactor.clone(),
@@ -54,18 +55,18 @@ impl Requests {
         let reader = self.journal.as_ref().ok_or("its journal is disabled")?;
 
         // A search on a disk that hangs must not keep further requests waiting.
-        let turn = async { timeout_at(deadline.into(), self.paid_at.lock()).await };
-        let Ok(mut paid_at) = Handle::current().block_on(turn) else {
+        let turn = async { timeout_at(deadline.into(), self.debt.lock()).await };
+        let Ok(mut debt) = Handle::current().block_on(turn) else {
             return Err("it is still busy with an earlier search".to_owned());
         };
 
         let started = Instant::now();
-        if *paid_at > started + DEBT_MAX {
+        if debt.amount(started) > DEBT_MAX {
             return Err("it has searched too much; try again in a minute".to_owned());
         }
 
         let found = journal::search(reader, text, deadline.min(started + SEARCH_TIME_MAX));
-        *paid_at = started.max(*paid_at) + started.elapsed() * DEBT_FACTOR;
+        debt.add(started.elapsed() * DEBT_FACTOR, started);
         found.map_err(|error| format!("it cannot read its journal: {error}"))
     }
 

@@ -7,7 +7,7 @@ use std::time::Instant;
 use prost::Message as _;
 use tiercel_alert::Redactor;
 use tiercel_detection::event::Process;
-use tiercel_proto::journal::{RESPONSE_BYTES_MAX, shorten};
+use tiercel_proto::journal::{ANSWER_BYTES_MAX, shorten};
 use tiercel_proto::v1;
 
 use crate::enrich::{ip_sockets, is_running};
@@ -41,8 +41,7 @@ pub(super) fn list(
     for process in table.iter().take(PROCESSES_MAX) {
         answer.processes.push(describe(process, redactor));
 
-        // The rest of the limit is for the message around the answer.
-        if answer.encoded_len() > RESPONSE_BYTES_MAX - 64 {
+        if answer.encoded_len() > ANSWER_BYTES_MAX {
             answer.processes.pop();
             break;
         }

@@ -23,6 +23,7 @@ use crate::enrich::recent::RecentMap;
 use crate::health::components;
 use crate::helper::{self, Worker};
 use crate::metrics::counter_with;
+use crate::time_debt::TimeDebt;
 
 /// Larger files are not hashed. The largest usual programs, such as browsers, have about this size.
 const FILE_BYTES_MAX: u64 = 256 << 20;
@@ -51,8 +52,8 @@ const RETRY: Duration = Duration::from_secs(10);
 /// longer than this to raise an alert, so a single such file raises none.
 const LOSS_SHOWN: Duration = Duration::from_secs(10);
 
-/// The time budget is kept as a debt: each hash adds this multiple of its duration, and each passing
-/// second removes one second. So hashing takes at most a quarter of a core in the long run.
+/// Each hash adds this multiple of its duration to the debt, so hashing takes at most a quarter of a
+/// core in the long run.
 const DEBT_FACTOR: u32 = 4;
 
 /// The journal gets a twentieth of a core.
@@ -129,8 +130,7 @@ struct State {
     unanswered: usize,
     /// The workers that did not answer in time, each with the place of its file.
     stuck: Vec<(Worker, Place)>,
-    /// The time at which the debt will have decreased to zero.
-    paid_at: Option<Instant>,
+    debt: TimeDebt,
 }
 
 /// The file system of a request, as far as it is known.
@@ -284,17 +284,12 @@ impl State {
         }
 
         // The journal pays its debt more slowly, but may hash as much in a row as detection.
-        let debt = self.debt() * DEBT_FACTOR / self.debt_factor();
+        let debt = self.debt.amount(Instant::now()) * DEBT_FACTOR / self.debt_factor();
         if debt <= DEBT_OF_LARGE_FILES_MAX {
             Some(FILE_BYTES_MAX)
         } else {
             (debt <= DEBT_MAX).then_some(SMALL_FILE_BYTES_MAX)
         }
-    }
-
-    fn debt(&self) -> Duration {
-        let now = Instant::now();
-        self.paid_at.unwrap_or(now).saturating_duration_since(now)
     }
 
     fn debt_factor(&self) -> u32 {
@@ -305,7 +300,7 @@ impl State {
     }
 
     fn charge(&mut self, took: Duration) {
-        self.paid_at = Some(Instant::now() + self.debt() + took * self.debt_factor());
+        self.debt.add(took * self.debt_factor(), Instant::now());
     }
 }
 
