@@ -96,7 +96,7 @@ test-all: ## run the same tests, and more seeds, an upgrade, the workloads, two 
 	$(BUILD_TESTS)
 	TIERCEL_SIMULATION_SEEDS=16 $(CARGO) nextest run --workspace --locked --no-fail-fast --profile all
 	$(MAKE) test-workloads
-	$(MAKE) test-kernels SCENARIOS=smoke KERNELS="5.10 newest"
+	$(MAKE) test-kernels SCENARIOS="smoke response" KERNELS="5.10 newest"
 	$(MAKE) test-kernels SCENARIOS=preemption KERNELS=newest CPUS=1 PREEMPT="lazy full-perf"
 
 .PHONY: compat-data

@@ -6,7 +6,13 @@ use std::process::Command;
 
 use anyhow::{Context, bail};
 
-const OBJECTS: [&str; 4] = ["sensor", "process_iter", "self_protection", "enforcement"];
+const OBJECTS: [&str; 5] = [
+    "sensor",
+    "process_iter",
+    "self_protection",
+    "enforcement",
+    "isolation",
+];
 /// Versions of clang to search for, newest first. 12 is the oldest version that supports all
 /// relocations of the programs.
 const CLANG_VERSIONS: [u32; 10] = [21, 20, 19, 18, 17, 16, 15, 14, 13, 12];

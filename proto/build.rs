@@ -11,6 +11,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         "tiercel/v1/journal.proto",
         "tiercel/v1/raft.proto",
         "tiercel/v1/request.proto",
+        "tiercel/v1/response.proto",
     ];
     let descriptors = protox::compile(files, ["proto"])?;
     // Ordered maps, so that equal messages are encoded to equal bytes on every node.

@@ -93,6 +93,12 @@ impl AgentRequests {
         }
     }
 
+    /// Sends a request to an agent of this member, and waits until it has answered anything.
+    pub(crate) async fn tell(&self, agent: &str, request: agent_request::Kind, timeout: Duration) {
+        self.ask_here(&question(vec![agent.to_owned()], request, timeout))
+            .await;
+    }
+
     /// Asks those of the wanted agents that are connected to this member.
     async fn ask_here(&self, wanted: &v1::AskAgents) -> v1::AgentResponses {
         let request = wanted.request.clone().unwrap_or_default();
@@ -126,7 +132,8 @@ impl AgentRequests {
         }
     }
 
-    /// Asks the agents of another member. A member that fails has no answers.
+    /// Asks the agents of another member. A member that fails has no answers; its failure shows in the health
+    /// of the cluster.
     async fn ask_member(&self, node: u64, wanted: Bytes, timeout: Duration) -> v1::AgentResponses {
         let answer = self
             .cluster
@@ -148,15 +155,7 @@ impl AskAgents for AgentRequests {
         request: agent_request::Kind,
         timeout: Duration,
     ) -> BoxFuture<'_, BTreeMap<String, Answer>> {
-        let request = v1::AgentRequest {
-            id: 0,
-            timeout_millis: u32::try_from(timeout.as_millis()).unwrap_or(u32::MAX),
-            kind: Some(request),
-        };
-        let wanted = v1::AskAgents {
-            agents,
-            request: Some(request),
-        };
+        let wanted = question(agents, request, timeout);
 
         async move {
             let status = self.cluster.status();
@@ -260,6 +259,18 @@ impl Drop for Registration {
         if of_agent.is_empty() {
             channels.remove(&self.agent);
         }
+    }
+}
+
+fn question(agents: Vec<String>, request: agent_request::Kind, timeout: Duration) -> v1::AskAgents {
+    let request = v1::AgentRequest {
+        id: 0,
+        timeout_millis: u32::try_from(timeout.as_millis()).unwrap_or(u32::MAX),
+        kind: Some(request),
+    };
+    v1::AskAgents {
+        agents,
+        request: Some(request),
     }
 }
 

@@ -73,7 +73,7 @@ enum Command {
         role: RoleArgument,
         /// Name of the peer; for an agent, the name of the node.
         name: String,
-        /// Permissions of a client: viewer, analyst or admin [default: viewer].
+        /// Permissions of a client: viewer, analyst, responder or admin [default: viewer].
         #[arg(long = "role", value_name = "ROLE")]
         client_role: Option<ClientRole>,
         /// Directory of the CA.

@@ -173,7 +173,7 @@ fn client_role_is_part_of_the_identity() {
         dir.path(),
         "issue client eve --role root --dir pki",
         USAGE_ERROR,
-        "expected viewer, analyst or admin",
+        "expected viewer, analyst, responder or admin",
     );
 }
 

@@ -6,7 +6,7 @@ use tiercel_cli::Generate;
 use crate::client::{Client, Connection};
 use crate::commands::{
     activity, agents, alerts, cluster, config, findings, incidents, login, notifications,
-    receivers, revocations, routes, rules, silences, users,
+    receivers, response, revocations, routes, rules, silences, users,
 };
 use crate::output::{Format, Output};
 
@@ -55,6 +55,9 @@ enum Command {
     /// Search what processes did on all nodes.
     #[command(subcommand)]
     Activity(activity::ActivityCommand),
+    /// Suspend or resume response on all nodes.
+    #[command(subcommand)]
+    Response(response::ResponseCommand),
     /// List, show, add, remove and revoke agents.
     #[command(subcommand, alias = "agent")]
     Agents(agents::AgentsCommand),
@@ -117,6 +120,7 @@ impl Cli {
         let output = &mut Output::new(self.output);
         match &self.command {
             Command::Activity(command) => activity::run(&client()?, command, output).await,
+            Command::Response(command) => response::run(&client()?, command, output).await,
             Command::Agents(command) => agents::run(&client()?, command, output).await,
             Command::Alerts(command) => alerts::run(&client()?, command, output).await,
             Command::Clients(revocations::ClientsCommand::Revoke(arguments)) => {

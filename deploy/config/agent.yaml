@@ -49,6 +49,12 @@ journal:
   # directory: /var/lib/tiercel/spool/journal
   # json_file: /var/log/tiercel/journal.jsonl   # also write each entry as a line of JSON, for a SIEM
 
+# Kills, pauses and isolates what has alerted. It is off without this section, see docs/response.md.
+# response:
+#   mode: dry_run                   # enforce: really act
+#   actions: [collect, kill, pause, isolate]
+#   manual: [collect, kill, pause, isolate]   # what a person may request from the page of an incident
+
 # Image, name, labels, mounts and pod of containers. A socket that does not exist is no error.
 containers:
   metadata_timeout: 500ms           # how long the first events of a container may wait for its metadata; 0s: no wait

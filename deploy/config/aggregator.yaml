@@ -66,7 +66,7 @@ receivers:
 # that of data_dir, if possible one that all nodes share.
 backup: {interval: 24h, directory: /var/backups/tiercel, keep: 14}    # keep: a number or an age (30d)
 
-# Bearer tokens, as an alternative to client certificates. Roles: viewer, analyst, admin.
+# Bearer tokens, as an alternative to client certificates. Roles: viewer, analyst, responder, admin.
 # api: {tokens: [{name: web-ui, role: analyst, token_file: /etc/tiercel/api-token}]}
 
 history: {retention_time: 30d, retention_size: 1GiB}

@@ -147,6 +147,9 @@ package() {
     install -D -m 644 -t "$root/usr/lib/systemd/system" "deploy/systemd/$name.service"
     install -D -m 644 -t "$root/usr/share/doc/$name/examples" deploy/config/"${name#tiercel-}".*
   fi
+  if [ "$name" = tiercel-agent ]; then
+    install -D -m 644 -t "$root/usr/share/tiercel" deploy/systemd/response.conf
+  fi
   if [ "$name" = tiercel-aggregator ]; then
     install -D -m 644 deploy/packages/sysusers.conf "$root/usr/lib/sysusers.d/$name.conf"
   fi

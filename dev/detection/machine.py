@@ -39,6 +39,8 @@ class RuleSet:
     name: str
     has_builtin_rules: bool
     files: list[Path] = field(default_factory=list)
+    # Policies of response, which are dry runs.
+    policies: list[dict] = field(default_factory=list)
 
 
 class Machine:
@@ -93,6 +95,13 @@ class Machine:
                 "outputs": {"file": output, "stdout": {"enabled": False}},
                 "webserver": {"listen": f"127.0.0.1:{8765 + number}"},
             }
+            if rule_set.policies:
+                config["response"] = {
+                    "targets": "all",
+                    "actions": ["kill"],
+                    "policies": rule_set.policies,
+                    "directory": f"/run/agent-{number}/response",
+                }
             self.write(f"/run/agent-{number}/agent.yaml", json.dumps(config))
             self.must_run(
                 f"systemd-run --quiet --unit=agent-{number} --property=StateDirectory=agent-{number}"
@@ -104,9 +113,12 @@ class Machine:
             if not wait_until(lambda: self.run(ready).returncode == 0):
                 log = self.run(f"journalctl --unit=agent-{number} --output=cat").stdout
                 raise RuntimeError(f"the agent with the rules {rule_set.name} is not ready:\n{log}")
+            if rule_set.policies:
+                metrics = f"curl --silent http://127.0.0.1:{8765 + number}/metrics"
+                self.must_run(metrics + """ | grep -F 'component="response",state="ok"} 1'""")
 
     def stop_agents(self):
-        """Stops the agents, and returns the alerts about system calls for each set of rules."""
+        """Stops the agents, and returns the alerts about system calls and responses for each set of rules."""
         # An agent evaluates all captured events before it exits.
         units = [f"agent-{number}" for number in range(len(self.rule_sets))]
         self.must_run(f"systemctl is-active {shlex.join(units)}; systemctl stop {shlex.join(units)}")
@@ -122,7 +134,7 @@ class Machine:
 def is_about_the_test(alert):
     """The agents of a machine see each other, which the only agent of a real host does not."""
     is_about_an_agent = alert["output_fields"].get("proc.exepath") == "/usr/bin/tiercel-agent"
-    return alert["source"] == "syscall" and not is_about_an_agent
+    return alert["source"] in ("syscall", "response") and not is_about_an_agent
 
 
 @contextlib.contextmanager

@@ -3,8 +3,8 @@
     workloads.py [--only NAME...] [--verbose]
 
 Each script in `workloads` runs in a machine of its own, under two agents. The first has the default
-rules alone, and must raise no error or worse. The second also has `declarations.yaml`, and must
-raise no warning or worse. README.md describes the functions that a script defines.
+rules alone, and must raise no error or worse. It has a dry-run policy for each critical rule, which
+must never apply. The second also has `declarations.yaml`, and must raise no warning or worse. README.md describes the functions that a script defines.
 """
 
 import argparse
@@ -12,11 +12,22 @@ import sys
 from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
 
-from machine import HERE, RuleSet, boot
+import yaml
+from machine import HERE, REPOSITORY, RuleSet, boot
 
 PRIORITIES = ["Emergency", "Alert", "Critical", "Error", "Warning", "Notice", "Informational", "Debug"]
 
-UNDECLARED = RuleSet("undeclared", True)
+
+def policies_for_critical_rules():
+    policies = []
+    for file in sorted((REPOSITORY / "detection/rules").glob("[0-9]*.yaml")):
+        for item in yaml.safe_load(file.read_text()):
+            if item.get("priority") == "CRITICAL" and item.get("enabled", True):
+                policies.append({"rule": item.get("rule") or item["correlation"], "do": ["kill"]})
+    return policies
+
+
+UNDECLARED = RuleSet("undeclared", True, policies=policies_for_critical_rules())
 DECLARED = RuleSet("declared", True, [HERE / "declarations.yaml"])
 
 
@@ -40,6 +51,8 @@ def run(script, rule_sets):
             problems.append(f"the work has failed: {result.stdout[-1500:]}")
         if at_least("Error", alerts[UNDECLARED.name]):
             problems.append("errors without declarations")
+        if any(alert["source"] == "response" for alert in alerts[UNDECLARED.name]):
+            problems.append("a policy for a critical rule has matched")
         if at_least("Warning", alerts.get(DECLARED.name, [])):
             problems.append("warnings in spite of the declarations")
         if DECLARED in rule_sets:

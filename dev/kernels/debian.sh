@@ -87,13 +87,13 @@ make_initrd() { # make_initrd RELEASE UNPACKED-PACKAGES
 
   # depmod would take long to read thousands of modules, and busybox needs them uncompressed.
   find "$modules" -name '*.ko*' -regextype egrep \
-    ! -regex '.*/(virtio[^/]*|ext4|jbd2|mbcache|overlay|[^/]*crc[^/]*)\.ko[^/]*' -delete
+    ! -regex '.*/(virtio[^/]*|ext4|jbd2|mbcache|overlay|veth|[^/]*crc[^/]*)\.ko[^/]*' -delete
   find "$modules" -name '*.ko.xz' -exec unxz {} +
   find "$modules" -name '*.ko.zst' -exec unzstd --quiet --rm {} +
   depmod --basedir "$unpacked" "$release" 2>/dev/null
 
   # Which of these modules exist depends on the kernel.
-  for module in virtio_pci virtio_blk crc32c_generic ext4 overlay; do
+  for module in virtio_pci virtio_blk crc32c_generic ext4 overlay veth; do
     modprobe --dirname "$unpacked" --set-version "$release" --show-depends --quiet "$module" || true
   done | awk '$1 == "insmod" && !seen[$2]++ {print $2}' |
     while read -r module; do cp "$module" "$root/" && echo "${module##*/}"; done >"$root/modules"

@@ -2,7 +2,7 @@
 # Tests the agent on Debian's kernels, in qemu without hardware virtualisation and without network
 # (as root). Each scenario in guest/scenarios gets a boot of its own. These variables choose the boots:
 #
-#   SCENARIOS       smoke preemption hostile lockdown memlock nested cgroups rust-tests
+#   SCENARIOS       smoke preemption hostile lockdown memlock nested cgroups response rust-tests
 #                   default: all but rust-tests, which takes hours
 #   KERNELS         series such as 6.12, newest, rt, arm64, or releases such as 6.1.0-59-amd64
 #                   default: those of the scenario, see default_kernels
@@ -25,7 +25,7 @@ set -euo pipefail
 cd "$(dirname "$0")/../.."
 cache=$(realpath -m target/kernels)
 readonly cache
-readonly scenarios=${SCENARIOS:-smoke preemption hostile lockdown memlock nested cgroups}
+readonly scenarios=${SCENARIOS:-smoke preemption hostile lockdown memlock nested cgroups response}
 readonly runs=${RUNS:-1}
 readonly quiet_seconds=${QUIET_SECONDS:-20}
 readonly chart_values=deploy/helm/tiercel/values.yaml
@@ -46,7 +46,7 @@ default_kernels() { # default_kernels SCENARIO
     preemption | hostile) echo newest rt ;;
     lockdown) echo newest ;;
     memlock | cgroups) echo 5.10 ;;
-    nested) echo 5.10 newest ;;
+    nested | response) echo 5.10 newest ;;
     rust-tests) echo 6.1 ;;
   esac
 }

@@ -3,8 +3,8 @@
 #
 # With KUBECONFIG, it uses the namespace tiercel-test of that cluster, and removes it afterwards.
 # Without, it starts a cluster on this machine with the images of `make packages`, and adds the
-# tests that need access to the node, and those in identity.sh and falco.sh. There, TESTS can select
-# from `chart identity members falco`, or be `release` for the results of `make release`. With
+# tests that need access to the node, and those in identity.sh, response.sh and falco.sh. There, TESTS
+# can select from `chart identity members response falco`, or be `release` for the results of `make release`. With
 # IPV6=1, that cluster has no IPv4; then do not select `falco`.
 set -euo pipefail
 root=$(realpath "$(dirname "$0")/../..")
@@ -12,6 +12,7 @@ source "$root/dev/shell.sh"
 PATH=$PATH:$root/.tools/kubernetes/bin
 source "$root/dev/kubernetes/falco.sh"
 source "$root/dev/kubernetes/identity.sh"
+source "$root/dev/kubernetes/response.sh"
 install_arguments=(--set agent.config.containers.kubernetes_api.enabled=true "$@")
 namespace=tiercel-test
 
@@ -328,7 +329,7 @@ in_new_cluster() {
     install_arguments+=(--set "agent.securityContext.capabilities.add={${capabilities// /}}")
   fi
   (cd "$root/target/packages" && follow air-gapped)
-  for test in ${TESTS:-chart identity members falco}; do "test_$test"; done
+  for test in ${TESTS:-chart identity members response falco}; do "test_$test"; done
 }
 
 test_chart() {

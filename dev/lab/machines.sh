@@ -150,7 +150,7 @@ copy_files() { # copy_files HOST
   local files host
   files=$(root_of "$1")/root/lab
   cp -r "$scripts/host" "$files"
-  cp "$repository/deploy/systemd/tiercel-agent.service" "$lab"/keys/{login.pub,web,web.pub} "$files"
+  cp "$repository"/deploy/systemd/{tiercel-agent.service,response.conf} "$lab"/keys/{login.pub,web,web.pub} "$files"
   cp "$lab/certs/ca.pem" "$files"
   cp "$lab/certs/agent-$1.pem" "$files/agent.pem"
   cp "$lab/certs/agent-$1.key" "$files/agent.key"

@@ -7,8 +7,8 @@
 //!
 //! An [`Object`] is one set of programs. [`SENSOR`] captures events, [`PROCESS_ITER`] lists the
 //! running processes, [`SELF_PROTECTION`] detects access to the agent, and [`ENFORCEMENT`] also
-//! denies that access. Each set is compiled twice: a portable variant for all supported kernels,
-//! and a faster variant for Linux 6.2 and later.
+//! denies that access. [`ISOLATION`] cuts a cgroup off from the network. Each set is compiled twice:
+//! a portable variant for all supported kernels, and a faster variant for Linux 6.2 and later.
 //!
 //! The modules [`abi`] and [`self_protection`] repeat the C structures in Rust: the records that
 //! the programs write to ring buffers, and the values of the maps by which the agent controls the
@@ -57,6 +57,8 @@ pub static PROCESS_ITER: Object = object!("process_iter");
 pub static SELF_PROTECTION: Object = object!("self_protection");
 /// The programs of [`SELF_PROTECTION`], plus BPF LSM programs that deny access to the agent.
 pub static ENFORCEMENT: Object = object!("enforcement");
+/// The programs that drop the packets of a cgroup, for the response `isolate`.
+pub static ISOLATION: Object = object!("isolation");
 
 /// Lower half of a BPF instruction that calls a helper. The upper half is the helper's number.
 const CALL_HELPER: u64 = 0x85;

@@ -100,6 +100,7 @@ impl Input {
             further_resolvers: config.dns.resolvers.clone(),
             name_service: NameService::get(),
             supervisor_pid: Supervisor::get().map(|supervisor| supervisor.pid),
+            responder_pid: crate::respond::responder_pid(),
             ..enrich::Options::for_scope(&options.scope)
         };
         let mut enricher = Enricher::new(&snapshot, Box::new(host), enrich_options);

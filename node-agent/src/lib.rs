@@ -15,6 +15,7 @@
 //!
 //! [`journal`] records what processes did, and sends the part that belongs to an incident.
 //! [`requests`] answers the cluster's questions about the journal and the running processes.
+//! [`respond`] kills, pauses or isolates what has alerted, if the node permits that.
 //!
 //! Around this pipeline, [`config`] validates `agent.yaml`, [`rules`] and [`indicators`] load and
 //! reload what events are tested against, [`self_protection`] reports attacks on the agent, and
@@ -44,6 +45,7 @@ pub mod outputs;
 pub mod recording;
 pub mod replay;
 pub mod requests;
+pub mod respond;
 pub mod rules;
 pub mod scap;
 pub mod seccomp;

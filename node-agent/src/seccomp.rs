@@ -58,6 +58,27 @@ const LEGACY: &[i64] = &[
 #[cfg(not(target_arch = "x86_64"))]
 const LEGACY: &[i64] = &[];
 
+/// The responder has no network, and signals only processes of which it holds a descriptor.
+#[rustfmt::skip]
+const NOT_FOR_RESPONDER: &[i64] = &[
+    libc::SYS_socket, libc::SYS_connect, libc::SYS_bind, libc::SYS_listen, libc::SYS_kill,
+];
+
+/// Besides signals, the responder needs what its collectors use to restrict themselves.
+#[rustfmt::skip]
+const ONLY_FOR_RESPONDER: &[i64] = &[
+    libc::SYS_pidfd_open, libc::SYS_pidfd_send_signal, libc::SYS_capget, libc::SYS_capset, libc::SYS_setitimer,
+];
+
+/// Installs the filter of the responder.
+pub(crate) fn restrict_responder() -> anyhow::Result<()> {
+    let shared = ALLOWED
+        .iter()
+        .filter(|call| !NOT_FOR_RESPONDER.contains(call));
+    let filter = filter(shared.chain(ONLY_FOR_RESPONDER))?;
+    seccompiler::apply_filter_all_threads(&filter).context("failed to install the seccomp filter")
+}
+
 /// Installs the filter for all threads, unless the agent starts programs: they would inherit it. A
 /// failure does not stop the agent.
 pub fn restrict(starts_programs: bool) {
@@ -71,7 +92,9 @@ pub fn restrict(starts_programs: bool) {
         return info!("no seccomp filter is installed, because an output starts a program");
     }
 
-    match filter().and_then(|filter| Ok(seccompiler::apply_filter_all_threads(&filter)?)) {
+    match filter(ALLOWED.iter())
+        .and_then(|filter| Ok(seccompiler::apply_filter_all_threads(&filter)?))
+    {
         Ok(()) => active.set(1.0),
         Err(error) => warn!(
             error = format!("{error:#}"),
@@ -82,9 +105,8 @@ pub fn restrict(starts_programs: bool) {
 
 /// Builds the filter. Calls that are not allowed fail with `ENOSYS`, so that a newer C library
 /// falls back to the calls that it used before.
-fn filter() -> anyhow::Result<BpfProgram> {
-    let allowed = ALLOWED
-        .iter()
+fn filter(calls: impl Iterator<Item = &'static i64>) -> anyhow::Result<BpfProgram> {
+    let allowed = calls
         .chain(LEGACY)
         .map(|call| (*call, Vec::new()))
         .collect();
@@ -111,7 +133,7 @@ mod tests {
     #[test]
     fn filter_denies_only_what_the_agent_does_not_need() {
         let filtered = std::thread::spawn(|| {
-            seccompiler::apply_filter(&filter().unwrap()).unwrap();
+            seccompiler::apply_filter(&filter(ALLOWED.iter()).unwrap()).unwrap();
             assert_eq!(execv(c"/no/such/program", &[c"x"]), Err(Errno::ENOSYS));
             assert_eq!(unshare(CloneFlags::empty()), Err(Errno::ENOSYS));
             assert_eq!(chroot("/no/such/directory"), Err(Errno::ENOSYS));

@@ -15,6 +15,7 @@ pub mod envelope;
 pub mod error;
 pub mod exception;
 pub mod journal;
+pub mod response;
 mod truncate;
 pub mod view;
 
@@ -35,7 +36,6 @@ pub fn description_sha256(description: &[u8]) -> String {
 /// Messages and services of Tiercel's own protocols, version 1.
 #[expect(
     clippy::allow_attributes_without_reason,
-    clippy::large_enum_variant,
     reason = "generated code; the .proto files hold the documentation"
 )]
 pub mod v1 {

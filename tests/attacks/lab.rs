@@ -461,3 +461,113 @@ fn long_intrusion_is_complete_after_its_agent_and_its_journal_are_gone() {
     assert_eq!(expected.len(), 30);
     assert!(alerting.count() <= 8, "{commands:#}");
 }
+
+/// Waits until the incident of an alert lists a running process, and asks for an action on it.
+fn respond(lab: &Lab, alert: &Value, command: &str, action: &str, target: &str) -> Value {
+    let path = format!("/api/v1/incidents/{}", text(&alert["incident"]));
+    let find = || {
+        let running = lab.get(&format!("{path}/processes")).ok()?;
+        items(&running["processes"])
+            .iter()
+            .find(|it| it["command"] == command)
+            .cloned()
+    };
+    let process = wait_for(command, LIMIT, find).unwrap();
+
+    let request = json!({
+        "hostname": process["hostname"],
+        "process": process["id"],
+        "action": action,
+        "target": target,
+        "reason": "an intruder",
+    });
+    lab.post(&format!("{path}/responses"), &request).unwrap()
+}
+
+#[test]
+fn login_of_an_intruder_is_isolated_paused_and_killed_under_the_unit() {
+    let Some(lab) = start_or_skip("response in the lab") else {
+        return;
+    };
+    let on_host = |script: &str| lab.run(&["on", "web-1", "sh", "-c", script]).unwrap();
+
+    // Both have a daemon. That of the intruder adds a line to a file for each download that succeeds.
+    lab.log_in(
+        "A",
+        "alice@web-1",
+        "setsid --fork sleep 901 >/dev/null 2>&1",
+    )
+    .unwrap();
+    let intrusion = "sudo head -c 0 /etc/shadow
+        nohup sleep 902 >/dev/null 2>&1 &
+        setsid --fork sh -c 'while sleep 0.2; do
+            echo >>/tmp/runs; curl -s -m 1 -o /dev/null http://203.0.113.80/update && echo >>/tmp/reaches
+        done' >/dev/null 2>&1";
+    let alerts = lab.log_in("C", "deploy@web-1", intrusion).unwrap();
+    let act = |action: &str| {
+        let result = respond(&lab, &alerts[0], "sleep 902", action, "login");
+        assert_eq!(result["result"], "applied", "{result}");
+    };
+    let grows = |file: &str| {
+        on_host(&format!(
+            "sleep 1.2; a=$(wc -l <{file}); sleep 3; [ $a = $(wc -l <{file}) ] || echo yes"
+        )) == "yes\n"
+    };
+    assert!(grows("/tmp/reaches"));
+
+    act("isolate");
+    assert!(!grows("/tmp/reaches") && grows("/tmp/runs"));
+    assert_eq!(
+        on_host("tiercel-agent response undo --all"),
+        "actions undone: 1\n"
+    );
+    assert!(grows("/tmp/reaches"));
+
+    // The unit kills agent and responder at once, and starts them again.
+    act("isolate");
+    act("pause");
+    assert!(!grows("/tmp/runs"));
+    on_host("systemctl kill --signal=KILL tiercel-agent");
+    wait_for("the end of the pause", LIMIT, || {
+        grows("/tmp/reaches").then_some(())
+    })
+    .unwrap();
+
+    // The new agent learns the origin of a login from its next connection.
+    let alerts = lab
+        .log_in(
+            "C",
+            "deploy@web-1",
+            &format!("pkill -u deploy -x 'sh|sleep'; {intrusion}"),
+        )
+        .unwrap();
+    let alert = alerts
+        .iter()
+        .find(|it| it["output_fields"]["origin.user"] == "deploy")
+        .unwrap();
+    let killed = respond(&lab, alert, "sleep 902", "kill", "login");
+    assert_eq!(killed["result"], "applied", "{killed}");
+    assert!(!grows("/tmp/runs"));
+
+    let running = lab
+        .get(&format!(
+            "/api/v1/incidents/{}/processes",
+            text(&alert["incident"])
+        ))
+        .unwrap();
+    assert_eq!(running["total"], 0, "{running}");
+    assert_eq!(
+        on_host("pgrep -a -x sleep | cut -d ' ' -f 2-"),
+        "sleep 901\n"
+    );
+    assert_eq!(
+        lab.run(&[
+            "login",
+            "A",
+            "alice@web-1",
+            "curl -s -o /dev/null -w %{http_code} localhost"
+        ])
+        .unwrap(),
+        "200"
+    );
+}

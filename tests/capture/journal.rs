@@ -9,133 +9,15 @@ use std::process::Command;
 use std::time::Duration;
 
 use serde_json::{Value, json};
-use tiercel_tests::harness::{
-    Agent, AgentSetup, Cluster, ClusterSetup, Pki, Scope, Scratch, SmallDisk, WebhookReceiver,
-    binary, get, metric_sum, missing_kernel_support, run_bounded, skip, wait_for,
-};
-use tiercel_tls::{Role, TlsFiles};
+use tiercel_tests::harness::{Scope, SmallDisk, get, metric_sum, skip, wait_for};
 
 use crate::containers::engine::Engine;
 use crate::containers::image;
-
-const LIMIT: Duration = Duration::from_secs(120);
+use crate::fleet::{Fleet, LIMIT, column};
 
 const PASSWORD: &str = "planted-7Hq2";
 
-/// The last rule never matches. It makes the kernel capture the files that the default rules watch.
-const RULES: &str = "
-- {rule: Alarm, desc: d, condition: evt.type = execve and proc.args startswith alarm, output: o %proc.cmdline, priority: WARNING}
-- {rule: Implant, desc: d, condition: evt.type = execve and proc.name = implant, output: o %proc.cmdline, priority: CRITICAL}
-- {rule: Files, desc: d, condition: evt.type = openat and fd.name contains /.ssh/ and proc.name = nobody, output: o, priority: DEBUG}
-";
-
-/// A cluster, and what its agents need.
-struct Fleet {
-    cluster: Cluster,
-    pki: Pki,
-    operator: TlsFiles,
-    scratch: Scratch,
-    _receiver: WebhookReceiver,
-}
-
-/// An agent, and the processes that it sees.
-struct Node {
-    agent: Agent,
-    scope: Scope,
-}
-
 impl Fleet {
-    fn start(name: &str, members: u64) -> Option<Self> {
-        if let Some(why) = missing_kernel_support() {
-            skip(name, &why);
-            return None;
-        }
-        let scratch = Scratch::new(name).unwrap();
-        let pki = Pki::create(&scratch.join("pki")).unwrap();
-        let receiver = WebhookReceiver::start().unwrap();
-        let setup = ClusterSetup {
-            members,
-            webhook: receiver.url(),
-            rate_per_minute: 60,
-        };
-
-        Some(Self {
-            cluster: Cluster::start(scratch.path(), &pki, &setup).unwrap(),
-            operator: pki.issue(Role::Client, "ada").unwrap(),
-            pki,
-            scratch,
-            _receiver: receiver,
-        })
-    }
-
-    /// Starts an agent that connects to this member, and waits until the cluster lists it.
-    fn node(&self, name: &str, member: usize, journal: Value) -> Node {
-        let test = self.scratch.path().file_name().unwrap().to_string_lossy();
-        let scope = Scope::create(&format!("{test}-{name}")).unwrap();
-        self.node_with(name, member, scope, |config| config["journal"] = journal)
-    }
-
-    fn node_with(
-        &self,
-        name: &str,
-        member: usize,
-        scope: Scope,
-        configure: impl FnOnce(&mut Value),
-    ) -> Node {
-        let identity = self.pki.issue(Role::Agent, name).unwrap();
-        let setup = AgentSetup {
-            rules: vec![self.scratch.write("rules.yaml", RULES).unwrap()],
-            scope: scope.section(),
-            uplink: Some((vec![self.cluster.ingest_addresses()[member]], identity)),
-        };
-        let agent = Agent::start_with(&self.scratch.join(name), &setup, |config| {
-            config["node"] = json!({ "name": name });
-            configure(config);
-        })
-        .unwrap();
-
-        let is_listed = || self.cluster.get(0, &format!("/api/v1/agents/{name}")).ok();
-        wait_for(name, LIMIT, is_listed).unwrap();
-        Node { agent, scope }
-    }
-
-    /// Runs a script where an agent sees it, in the directory of the test.
-    fn run(&self, node: &Node, script: &str) {
-        let file = self.scratch.write("script.sh", script).unwrap();
-        let mut shell = node.scope.command(Path::new("bash"));
-        let status = shell.arg(file).current_dir(self.scratch.path()).status();
-        assert!(status.unwrap().success());
-    }
-
-    /// Returns all that `tiercelctl` prints.
-    fn ctl(&self, arguments: &[&str]) -> String {
-        let mut command = Command::new(binary("tiercelctl").unwrap());
-        command
-            .args(arguments)
-            .env(
-                "TIERCEL_SERVER",
-                format!("https://{}", self.cluster.api_addresses()[0]),
-            )
-            .env("TIERCEL_CA", &self.operator.ca)
-            .env("TIERCEL_CERT", &self.operator.certificate)
-            .env("TIERCEL_KEY", &self.operator.key);
-        let output = run_bounded(&mut command, LIMIT).unwrap();
-        String::from_utf8([output.stdout, output.stderr].concat()).unwrap()
-    }
-
-    /// Returns the ID of the open incident of a host.
-    fn incident_of(&self, host: &str) -> String {
-        let path = format!("/api/v1/incidents?status=open&hostname={host}&source=syscall");
-        let id = || {
-            Some(
-                self.cluster.get(0, &path).ok()?["incidents"][0]["id"]
-                    .as_str()?
-                    .to_owned(),
-            )
-        };
-        wait_for("the incident", LIMIT, id).unwrap()
-    }
-
     /// Waits until a member shows this command from the journal in an incident, and returns the incident.
     #[track_caller]
     fn wait_for_command(&self, member: usize, id: &str, command: &str) -> Value {
@@ -177,12 +59,6 @@ impl Fleet {
         };
         wait_for(summary, LIMIT, is_found).unwrap_or_else(|_| panic!("{summary}: {:#?}", search()))
     }
-}
-
-/// Returns the texts under a key of the items of a list.
-fn column<'a>(list: &'a Value, key: &str) -> Vec<&'a str> {
-    let items = list.as_array().unwrap().iter();
-    items.map(|item| item[key].as_str().unwrap()).collect()
 }
 
 fn commands(details: &Value) -> Vec<&str> {

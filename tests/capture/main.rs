@@ -3,7 +3,9 @@
 mod containers;
 mod counted_load;
 mod falco_alerts;
+mod fleet;
 mod incidents;
 mod journal;
 mod process_tree;
 mod redaction;
+mod response;

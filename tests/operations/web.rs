@@ -5,11 +5,12 @@
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::time::Duration;
 
 use serde_json::{Value, json};
 use tiercel_tests::harness::{
-    Agent, AgentSetup, Cluster, ClusterSetup, Host, Pki, Scratch, WebhookReceiver, binary,
-    default_rules, free_address, skip,
+    Agent, AgentSetup, Cluster, ClusterSetup, Container, Host, Pki, Rootfs, Scope, Scratch,
+    WebhookReceiver, binary, default_rules, free_address, missing_kernel_support, skip, wait_for,
 };
 use tiercel_tls::Role;
 
@@ -61,7 +62,7 @@ fn sources_of_the_web_ui_are_valid_and_built() {
     run(Command::new("npm").args(["test", "--silent"]));
 }
 
-/// Starts a cluster with three users, unless a browser is missing.
+/// Starts a cluster with a user of each role, unless a browser is missing.
 fn start(test: &str, members: u64) -> Option<(Scratch, Pki, WebhookReceiver, Cluster)> {
     let missing = missing_tools("vitest")
         .or_else(|| chromium().is_none().then_some("Chromium is not installed"));
@@ -80,6 +81,7 @@ fn start(test: &str, members: u64) -> Option<(Scratch, Pki, WebhookReceiver, Clu
     let cluster = Cluster::start(scratch.path(), &pki, &setup).unwrap();
     for (name, role) in [
         ("operator", "admin"),
+        ("responder", "responder"),
         ("analyst", "analyst"),
         ("viewer", "viewer"),
     ] {
@@ -148,6 +150,67 @@ fn analyst_decides_about_incidents_in_a_browser() {
         return;
     };
     run(&mut browser_tests("decisions", &cluster, &pki));
+}
+
+/// Starts an agent and a container for `tests/browser/response.test.ts`, which has the assertions.
+#[test]
+fn responder_stops_a_container_in_a_browser() {
+    const TEST: &str = "responder_stops_a_container_in_a_browser";
+    if let Some(why) = missing_kernel_support() {
+        return skip(TEST, &why);
+    }
+    let Some((scratch, pki, _receiver, cluster)) = start(TEST, 1) else {
+        return;
+    };
+    let scope = Scope::create("web-response").unwrap();
+    let Scope::Cgroup { directory, .. } = &scope else {
+        return skip(TEST, "no cgroup can be created");
+    };
+
+    let rule = "- {rule: Implant, desc: d, condition: evt.type = execve and proc.args = 600, \
+        output: 'Implant %proc.cmdline %container.id', priority: CRITICAL}";
+    let setup = AgentSetup {
+        rules: vec![scratch.write("rules.yaml", rule).unwrap()],
+        scope: scope.section(),
+        uplink: Some((
+            cluster.ingest_addresses(),
+            pki.issue(Role::Agent, "web-1").unwrap(),
+        )),
+    };
+    let actions = ["collect", "isolate", "pause", "kill"];
+    let _agent = Agent::start_with(&scratch.join("agent"), &setup, |config| {
+        config["response"] =
+            json!({ "mode": "enforce", "actions": actions, "manual": actions, "directory": scratch.join("response") });
+    })
+    .unwrap();
+
+    let id = format!("{:064x}", rand::random::<u128>())
+        .chars()
+        .rev()
+        .collect::<String>();
+    let rootfs = Rootfs::build(&scratch.join("rootfs"), &["sh", "sleep"]).unwrap();
+    let command = ["sh", "-c", "sleep 600; echo"];
+    let container =
+        Container::prepare(&scratch.join("bundle"), &id, &rootfs, &scope, &command).unwrap();
+    let cgroup = directory.join(format!("docker-{id}.scope"));
+
+    std::thread::scope(|threads| {
+        threads.spawn(|| container.run(Duration::from_mins(4)));
+        let has_incident = || {
+            cluster
+                .get(0, "/api/v1/incidents?rule=Implant")
+                .ok()
+                .filter(|it| it["total"] == 1)
+        };
+        wait_for("the incident", Duration::from_mins(1), has_incident).unwrap();
+
+        let result = browser_tests("response", &cluster, &pki)
+            .env("TIERCEL_CONTAINER_CGROUP", &cgroup)
+            .current_dir(sources())
+            .status();
+        drop(std::fs::write(cgroup.join("cgroup.kill"), "1"));
+        assert!(result.unwrap().success());
+    });
 }
 
 /// Starts three members and an agent for `tests/browser/pages.test.ts`, which has the assertions.

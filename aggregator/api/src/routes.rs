@@ -10,8 +10,8 @@ use serde_json::{Map, Value};
 
 use crate::auth::Permission::{
     Acknowledge, AddAlerts, Backup, FinalizeUpgrade, ManageAgents, ManageConfig, ManageMembers,
-    ManageNotifications, ManageOwnAccount, ManageRules, ManageUsers, Public, Read, SearchActivity,
-    Silence,
+    ManageNotifications, ManageOwnAccount, ManageRules, ManageUsers, Public, Read, Respond,
+    SearchActivity, Silence,
 };
 use crate::compat::{events, pagerduty, silences};
 use crate::server::assets::{self, no_route};
@@ -21,7 +21,8 @@ use crate::server::{openapi, readiness};
 use crate::v1::{
     action_links, activity, agent_tokens, agents, alerts, audit, bundles, cluster, conditions,
     config, exceptions, explain, export, findings, incidents, notes, notifications, processes,
-    queue, receivers, revocations, rules, search, session, sso, status, stream, users, views,
+    queue, receivers, revocations, rules, search, session, sso, status, stream, suspension, users,
+    views,
 };
 use crate::{Api, ApiError, auth};
 
@@ -157,6 +158,20 @@ fn incidents() -> Vec<Endpoint> {
         ),
         route(
             POST,
+            "/incidents/{id}/responses",
+            "Respond",
+            Respond,
+            incidents::respond,
+        ),
+        route(
+            POST,
+            "/incidents/{id}/responses/undo",
+            "Undo response",
+            Respond,
+            incidents::undo,
+        ),
+        route(
+            POST,
             "/activity/search",
             "Search activity",
             SearchActivity,
@@ -265,6 +280,27 @@ fn notifications() -> Vec<Endpoint> {
 /// agent token.
 fn agents() -> Vec<Endpoint> {
     vec![
+        route(
+            GET,
+            "/response/suspension",
+            "Get suspension of response",
+            Read,
+            suspension::show,
+        ),
+        route(
+            POST,
+            "/response/suspension",
+            "Suspend response",
+            Respond,
+            suspension::suspend,
+        ),
+        route(
+            DELETE,
+            "/response/suspension",
+            "Resume response",
+            ManageAgents,
+            suspension::resume,
+        ),
         route(GET, "/agents", "List agents", Read, agents::list),
         route(POST, "/agents", "Join as agent", Public, agent_tokens::join),
         route(GET, "/agents/{name}", "Get agent", Read, agents::show),

@@ -552,6 +552,8 @@ pub(super) enum RawClientRole {
     Viewer,
     /// Also silences and acknowledges alerts, and resends notifications.
     Analyst,
+    /// Also kills, pauses and isolates what the nodes permit.
+    Responder,
     /// Also changes the cluster.
     Admin,
 }

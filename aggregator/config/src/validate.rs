@@ -802,6 +802,7 @@ fn client_role(raw: RawClientRole) -> ClientRole {
     match raw {
         RawClientRole::Viewer => ClientRole::Viewer,
         RawClientRole::Analyst => ClientRole::Analyst,
+        RawClientRole::Responder => ClientRole::Responder,
         RawClientRole::Admin => ClientRole::Admin,
     }
 }

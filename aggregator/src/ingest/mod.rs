@@ -19,6 +19,7 @@ mod service;
 mod session;
 mod stats;
 mod submit;
+mod suspension;
 
 pub(crate) use admission::REVOCATION_COMPONENT;
 pub(crate) use certificate_use::IDENTITY_COMPONENT;

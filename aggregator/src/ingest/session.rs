@@ -12,9 +12,10 @@ use tiercel_proto::envelope::{Generation, Sequence, SpoolId};
 use tiercel_proto::error::Chain;
 use tiercel_proto::v1;
 use tiercel_raft::{Admitted, ProposeError};
-use tiercel_state::{AgentReport, BatchReply, HeartbeatReport, Presence};
+use tiercel_state::{AgentReport, BatchReply, HeartbeatReport, Presence, State};
 use tiercel_tls::Peer;
 use tokio::sync::{mpsc, watch};
+use tokio::task::JoinHandle;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 use tonic::{Status, Streaming};
@@ -24,7 +25,7 @@ use super::admission::{Refusal, is_revoked};
 use super::bundles::BundleSync;
 use super::stats::add;
 use super::submit::AlertSubmitter;
-use super::{EarlierBatch, activity, heartbeats, rules};
+use super::{EarlierBatch, activity, heartbeats, rules, suspension};
 use crate::history::Peers;
 use crate::requests::Registration;
 
@@ -80,6 +81,8 @@ pub(super) struct Session {
     awaits_rules: bool,
     /// Passes the bundle status of the last heartbeat to [`BundleSync`].
     bundle_status: watch::Sender<Option<v1::BundleStatus>>,
+    /// The task that last told the agent whether response is suspended.
+    correcting_suspension: Option<JoinHandle<()>>,
 }
 
 /// The lane that a response refers to.
@@ -113,6 +116,7 @@ impl Session {
             heartbeat_at: None,
             awaits_rules: false,
             bundle_status: watch::Sender::default(),
+            correcting_suspension: None,
         }
     }
 
@@ -309,6 +313,7 @@ impl Session {
 
         self.send_members();
         self.request_rules();
+        self.correct_suspension(heartbeat.is_response_suspended);
         self.bundle_status.send_replace(heartbeat.bundle);
 
         if self.submitter.heartbeats().is_cut_off(Instant::now()) {
@@ -317,6 +322,19 @@ impl Session {
             ));
         }
         Ok(())
+    }
+
+    /// `reported` is whether the agent has suspended response; `None` if it has no responder.
+    fn correct_suspension(&mut self, reported: Option<bool>) {
+        let differs = |it| it != self.submitter.cluster.read(State::is_response_suspended);
+        let is_idle = self
+            .correcting_suspension
+            .as_ref()
+            .is_none_or(JoinHandle::is_finished);
+        if is_idle && reported.is_some_and(differs) {
+            let correcting = suspension::correct(self.submitter.clone(), self.node.clone());
+            self.correcting_suspension = Some(tokio::spawn(correcting));
+        }
     }
 
     /// Stores the rules of the agent in the cluster, unless the agent has sent them unasked.

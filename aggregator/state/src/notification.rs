@@ -106,7 +106,8 @@ impl NotificationEvent {
             Some(
                 IncidentEvent::Notified { .. }
                 | IncidentEvent::Reopened { .. }
-                | IncidentEvent::Expired,
+                | IncidentEvent::Expired
+                | IncidentEvent::Responded { .. },
             )
             | None => Default::default(),
         };

@@ -75,4 +75,11 @@ pub enum UserAction {
         receiver: Text,
         alerts: Vec<AlertId>,
     },
+    /// Like [`Self::Record`], unless the same author has recorded the same change in the last minutes. A
+    /// client that repeats a request after a failover then leaves one entry.
+    RecordOnce(Change),
+    /// Changes response on all nodes to dry runs, or ends that.
+    SuspendResponse {
+        is_suspended: bool,
+    },
 }

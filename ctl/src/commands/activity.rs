@@ -65,7 +65,7 @@ fn table(matches: &[ActivityMatch]) -> Table {
 }
 
 /// Returns a line for each reason, with the hosts that have it. The pairs are reason and host.
-fn by_reason<'a>(
+pub(super) fn by_reason<'a>(
     title: &str,
     pairs: impl Iterator<Item = (&'a String, &'a String)>,
 ) -> Vec<String> {

@@ -10,6 +10,7 @@ pub(crate) mod incidents;
 pub(crate) mod login;
 pub(crate) mod notifications;
 pub(crate) mod receivers;
+pub(crate) mod response;
 pub(crate) mod revocations;
 pub(crate) mod routes;
 pub(crate) mod rules;

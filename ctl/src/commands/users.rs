@@ -17,7 +17,7 @@ const USERS: &str = "/api/v1/users";
 const TOKENS: &str = "/api/v1/tokens";
 
 /// Values of `--role`.
-const ROLES: [&str; 3] = ["viewer", "analyst", "admin"];
+const ROLES: [&str; 4] = ["viewer", "analyst", "responder", "admin"];
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum UserCommand {

@@ -29,6 +29,10 @@ customRules: {}
 # of their nodes. See docs/fleet-rules.md.
 ruleBundles: {publicKeys: []}
 
+# Lets agents kill, pause and isolate. It gives them the capability KILL and a writable mount of the cgroups. What they may do is in
+# `agent.config.response`; by default they only record dry runs. See docs/response.md.
+response: {enabled: false}
+
 # One on each node.
 agent:
   # Keys of agent.yaml, such as {outputs: {stdout: {format: json}}}.

@@ -58,7 +58,7 @@ impl Condition {
     }
 
     /// Returns all fields in the condition, each once.
-    pub(crate) fn fields(&self) -> Vec<FieldRef> {
+    pub fn fields(&self) -> Vec<FieldRef> {
         let mut fields = Vec::new();
         for (_, test) in self.program.plan.tests() {
             test.visit_fields(&mut |field| {

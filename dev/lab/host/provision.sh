@@ -39,6 +39,7 @@ fi
 
 install -D -m 600 -t /etc/tiercel agent.yaml ca.pem agent.pem agent.key
 cp tiercel-agent.service /etc/systemd/system
+install -D -m 644 -t /etc/systemd/system/tiercel-agent.service.d response.conf
 rm -r "$PWD"
 systemctl daemon-reload
 systemctl start tiercel-agent.service

@@ -306,8 +306,9 @@ impl Alert {
     }
 
     fn is_system_call(&self) -> bool {
-        // The HTTP input fills in `syscalls` for a missing source, as falcosidekick does.
-        matches!(&*self.source, "syscall" | "syscalls" | "")
+        // The HTTP input fills in `syscalls` for a missing source, as falcosidekick does. The record
+        // of a response has the origin of the system calls of its target.
+        matches!(&*self.source, "syscall" | "syscalls" | "" | "response")
     }
 
     /// Namespace and name of the pod that an audit event is about.

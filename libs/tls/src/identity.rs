@@ -62,19 +62,22 @@ pub enum ClientRole {
     Viewer,
     /// May also handle alerts and notifications.
     Analyst,
+    /// May also kill, pause and isolate what the nodes permit.
+    Responder,
     /// May also change the cluster.
     Admin,
 }
 
 impl ClientRole {
     /// All roles, those with fewer permissions first.
-    pub const ALL: [Self; 3] = [Self::Viewer, Self::Analyst, Self::Admin];
+    pub const ALL: [Self; 4] = [Self::Viewer, Self::Analyst, Self::Responder, Self::Admin];
 
     /// Returns the name used in the URI.
     pub fn name(self) -> &'static str {
         match self {
             Self::Viewer => "viewer",
             Self::Analyst => "analyst",
+            Self::Responder => "responder",
             Self::Admin => "admin",
         }
     }
@@ -306,7 +309,7 @@ pub enum IdentityError {
     #[error("unknown role `{role}`: expected agent, aggregator or client")]
     Role { role: String },
     /// The client role does not exist.
-    #[error("unknown client role `{role}`: expected viewer, analyst or admin")]
+    #[error("unknown client role `{role}`: expected viewer, analyst, responder or admin")]
     ClientRole {
         /// Client role.
         role: String,
@@ -368,7 +371,7 @@ mod tests {
         );
         check_rejected(
             "spiffe://t/client/x/ada",
-            "unknown client role `x`: expected viewer, analyst or admin",
+            "unknown client role `x`: expected viewer, analyst, responder or admin",
         );
         check_rejected("spiffe:///agent/x", "invalid trust domain ``: it is empty");
         check_rejected(

@@ -14,13 +14,14 @@ use tracing::{error, info};
 
 use super::supervision::Supervision;
 use crate::capture::{KernelOptions, RequiredSyscalls, SelfProtectionLevel, Source};
-use crate::config::{CaptureSource, Config, FallbackConfig, UplinkConfig};
+use crate::config::{CaptureSource, Config, FallbackConfig, ResponseSection, UplinkConfig};
 use crate::detect::actor::{AlertForwarder, Dependencies, DetectActor};
 use crate::detect::{Detector, default_threads};
 use crate::indicators::IndicatorFiles;
 use crate::input::Input;
 use crate::journal::{self, Journal, Recorder};
 use crate::outputs::Outputs;
+use crate::respond::{self, Policies, ResponderHandle, ResponderProcess};
 use crate::rules::{
     self, ActiveExceptions, Artifacts, Bundles, Exceptions, LoadedRules, Pulled, RuleLoader,
     RuleWatch,
@@ -37,6 +38,8 @@ pub(super) struct Privileged {
     rule_writers: RuleWriters,
     /// The thread that attaches the programs for DNS; `None` if DNS is not to be captured.
     dns_thread: Option<PrivilegedThread>,
+    /// `None` if response is off or has failed to start.
+    responder: Option<ResponderProcess>,
 }
 
 impl Privileged {
@@ -46,9 +49,24 @@ impl Privileged {
             files: FileWatch::open(config, &config_files),
             rule_writers: RuleWriters::open(),
             dns_thread: dns_thread.context("failed to start a thread")?,
+            responder: start_responder(&config.response),
             config_files,
         })
     }
+}
+
+/// No failure of response stops the agent.
+fn start_responder(section: &ResponseSection) -> Option<ResponderProcess> {
+    let started = match section {
+        ResponseSection::Off => return None,
+        ResponseSection::Invalid(errors) => Err(errors.join("; ")),
+        ResponseSection::On(config) => {
+            ResponderProcess::start(config).map_err(|error| format!("{error:#}"))
+        }
+    };
+    started
+        .inspect_err(|problem| respond::report_problem(problem))
+        .ok()
 }
 
 /// The sources from which rules are reloaded.
@@ -69,6 +87,7 @@ pub(super) struct Parts {
     pub(super) detect: DetectActor,
     pub(super) uplink: Option<UplinkHandle>,
     pub(super) journal: Option<Journal>,
+    pub(super) responder: Option<ResponderHandle>,
     pub(super) rule_sources: RuleSources,
     /// `None` unless the source is the kernel.
     pub(super) monitor: Option<MonitorOptions>,
@@ -146,6 +165,11 @@ impl Parts {
         if let Some(journal) = &journal {
             detector.set_journal(journal.recorder());
         }
+        let responder = connect_responder(config, privileged.as_mut())?;
+        if let Some(responder) = responder.clone() {
+            let bundles = uplink.as_ref().map(UplinkHandle::bundles);
+            detector.set_response(Policies::new(responder, config, context.clone(), bundles));
+        }
         let detect = DetectActor::new(detector, dependencies);
 
         // Self-protection needs both its BPF programs and the watches on its files.
@@ -169,6 +193,7 @@ impl Parts {
             detect,
             uplink,
             journal,
+            responder,
             rule_sources,
             monitor,
         })
@@ -240,6 +265,18 @@ fn open_input(
         CaptureSource::Recording(path) => Input::recording(path),
         CaptureSource::Nothing => Ok(Input::nothing(&config.node_name)),
     }
+}
+
+fn connect_responder(
+    config: &Config,
+    privileged: Option<&mut Privileged>,
+) -> anyhow::Result<Option<ResponderHandle>> {
+    if privileged.is_none() && config.response != ResponseSection::Off {
+        respond::report_problem("the events do not come from the kernel");
+    }
+    let process = privileged.and_then(|opened| opened.responder.take());
+    let connected = process.map(ResponderProcess::connect).transpose();
+    connected.context("failed to start the threads of response")
 }
 
 fn start_journal(

@@ -26,6 +26,7 @@ use crate::journal::Journal;
 use crate::kubernetes_audit::{self, Webhook};
 use crate::metrics::gauge;
 use crate::requests::Requests;
+use crate::respond::ResponderHandle;
 use crate::rules::{Bundles, Reloader};
 use crate::self_protection::actor::{SelfProtectionActor, StopSelfProtection};
 use crate::self_protection::{Monitor, MonitorOptions};
@@ -51,6 +52,7 @@ pub(super) struct Running {
     detect: Addr<DetectActor>,
     uplink: Option<UplinkHandle>,
     journal: Option<Journal>,
+    responder: Option<ResponderHandle>,
     shutdown_report: Arc<ShutdownReport>,
 }
 
@@ -71,6 +73,7 @@ impl Running {
             detect,
             uplink,
             journal,
+            responder,
             rule_sources,
             monitor,
         } = parts;
@@ -80,12 +83,17 @@ impl Running {
         let detect = start_on_arbiter(c"detect", detect);
         if let Some(uplink) = &uplink {
             supervision.check_uplink(uplink);
-            uplink.set_responder(Arc::new(Requests::new(config, detect.clone().recipient())));
+            let requests = Requests::new(config, detect.clone().recipient(), responder.clone());
+            uplink.set_request_handler(Arc::new(requests));
             report_lost_alerts(uplink, &context, &detect).await?;
         }
 
         if let Some(journal) = journal.clone() {
             supervision.add_probe(move || journal.report_health());
+        }
+
+        if let Some(responder) = responder.clone() {
+            supervision.add_probe(move || responder.report_health());
         }
 
         let capture = start_capture(source, engine_name, &detect, supervision).await?;
@@ -135,6 +143,7 @@ impl Running {
             detect,
             uplink,
             journal,
+            responder,
             shutdown_report,
         })
     }
@@ -172,6 +181,11 @@ impl Running {
             self.capture.send(StopCapture),
         )
         .await;
+
+        // The responder undoes its actions while detection can still send their records.
+        if let Some(responder) = &self.responder {
+            shutdown::step("responder", deadline - AFTER_DETECT, responder.stop()).await;
+        }
 
         let finish = Finish {
             deadline: (deadline - AFTER_DETECT).into_std(),

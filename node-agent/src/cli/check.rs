@@ -2,7 +2,7 @@
 
 use std::io::Write as _;
 
-use tiercel_agent::config::{CaptureSource, Config, Scope};
+use tiercel_agent::config::{CaptureSource, Config, ResponseSection, Scope};
 use tiercel_tls::{Credentials, HttpsFiles, Role, check_validity};
 
 use super::shared::{ConfigArguments, load_rules, stdout};
@@ -24,6 +24,26 @@ pub(super) fn check(arguments: &ConfigArguments) -> anyhow::Result<bool> {
         writeln!(out, "warning: {warning}")?;
     }
 
+    let response = match &config.response {
+        ResponseSection::Off => "off",
+        ResponseSection::Invalid(errors) => {
+            anyhow::bail!(
+                "response is disabled, although the agent would start:\n{}",
+                errors.join("\n")
+            )
+        }
+        ResponseSection::On(response) => {
+            for warning in response.idle_policies(loaded.rules.rules()) {
+                writeln!(out, "warning: {warning}")?;
+            }
+            if response.settings.is_enforced {
+                "enforce"
+            } else {
+                "dry run"
+            }
+        }
+    };
+
     let aggregators = config
         .uplink
         .as_ref()
@@ -39,6 +59,9 @@ pub(super) fn check(arguments: &ConfigArguments) -> anyhow::Result<bool> {
         loaded.report.errors().count()
     )?;
     writeln!(out, "  aggregators   {aggregators}")?;
+    if config.response != ResponseSection::Off {
+        writeln!(out, "  response      {response}")?;
+    }
     if let Some(listen) = config.webserver_listen {
         writeln!(out, "  status server {listen}")?;
     }

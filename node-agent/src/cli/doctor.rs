@@ -8,10 +8,11 @@ use tiercel_agent::capture::{
     CapabilityMatrix, FIRST_PROBE_TIMEOUT, HookState, KernelOptions, KernelSource,
     RequiredSyscalls, Scope, Source, Verdict,
 };
-use tiercel_agent::config::{CaptureSource, Config};
+use tiercel_agent::config::{CaptureSource, Config, ResponseSection};
 use tiercel_agent::containers::{ContainerOptions, Runtime, Socket, runtimes};
 use tiercel_agent::indicators::IndicatorFiles;
-use tiercel_detection::LoadReport;
+use tiercel_agent::respond;
+use tiercel_detection::{LoadReport, RuleSet};
 use tiercel_health::State;
 
 use super::shared::{ConfigArguments, load_rules, stdout};
@@ -59,6 +60,7 @@ pub(super) fn doctor(arguments: &ConfigArguments) -> anyhow::Result<bool> {
     checks.extend(indicators(&config));
     checks.extend(container_runtimes(&config.containers));
     checks.extend(programs(&config, calls));
+    checks.extend(response(&config.response, &loaded.rules));
 
     let out = &mut stdout();
     for Check {
@@ -100,6 +102,26 @@ fn indicators(config: &Config) -> Vec<Check> {
         .problems()
         .map(|problem| check("indicators", Status::Limited, problem));
     lists.chain(problems).collect()
+}
+
+/// Returns a check for each permitted action, and for each mistake in the section `response`.
+fn response(section: &ResponseSection, rules: &RuleSet) -> Vec<Check> {
+    let limited = |problem: &String| check("response", Status::Limited, problem);
+    let response = match section {
+        ResponseSection::Off => return Vec::new(),
+        ResponseSection::Invalid(errors) => return errors.iter().map(limited).collect(),
+        ResponseSection::On(response) => response,
+    };
+
+    let mut checks = Vec::from_iter(response.idle_policies(rules.rules()).iter().map(limited));
+    for (action, obstacle) in respond::obstacles(&response.settings) {
+        let subject = format!("response {action}");
+        checks.push(match obstacle {
+            Some(obstacle) => check(&subject, Status::Limited, obstacle),
+            None => check(&subject, Status::Ok, "supported"),
+        });
+    }
+    checks
 }
 
 fn kernel() -> Check {

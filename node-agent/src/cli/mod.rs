@@ -7,6 +7,7 @@ mod join;
 mod profile;
 mod record;
 mod replay;
+mod response;
 mod rules;
 mod run;
 mod shared;
@@ -67,6 +68,9 @@ enum Command {
     /// Validate, list, test and evaluate rules
     #[command(subcommand)]
     Rules(rules::Command),
+    /// List and undo the pauses and isolations on this machine
+    #[command(subcommand)]
+    Response(response::Command),
     /// Record the events of this machine to a capture file
     Record(record::Arguments),
     /// Print the alerts for the events in a capture file
@@ -114,6 +118,7 @@ pub(crate) fn main() -> ExitCode {
         Command::Doctor(arguments) => doctor::doctor(&arguments),
         Command::Join(arguments) => join::join(&arguments),
         Command::Rules(command) => rules::run(&command),
+        Command::Response(command) => response::run(&command),
         Command::Record(arguments) => record::record(&arguments),
         Command::Replay(arguments) => replay::replay(&arguments),
         Command::Falco(arguments) => falco::run(&arguments),

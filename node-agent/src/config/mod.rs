@@ -3,6 +3,7 @@
 mod drop_policy;
 mod outputs;
 mod raw;
+mod response;
 mod rules;
 mod source;
 mod validate;
@@ -28,6 +29,10 @@ pub use crate::capture::Scope;
 use crate::containers::ApiServer;
 pub use crate::containers::ContainerOptions;
 pub use drop_policy::{DropAction, DropPolicy};
+pub use response::{
+    DEFAULT_RESPONSE_DIRECTORY, Policy, Protect, ResponderSettings, ResponseConfig,
+    ResponseSection, RuleSelector,
+};
 pub use source::{AgentFile, ConfigSource};
 pub use tiercel_tls::TlsFiles;
 
@@ -62,6 +67,8 @@ pub struct Config {
     pub uplink: Option<UplinkConfig>,
     /// The record of what processes did, unless it is disabled. See [`Self::active_journal`].
     pub journal: Option<JournalConfig>,
+    /// What the agent may do about an alert.
+    pub response: ResponseSection,
     /// Local outputs.
     pub outputs: OutputsConfig,
     /// Masks the secrets in alerts; `None` if redaction is disabled.
@@ -462,9 +469,20 @@ impl Config {
         variables: impl IntoIterator<Item = (String, String)>,
         host_name: &str,
     ) -> Result<Self, ConfigErrors> {
-        let mut document = Document::parse(file, text, "TIERCEL_AGENT__", variables);
-        let raw = document.read(&document.root());
-        let config = raw.map(|raw| validate::validate(raw, host_name, &mut document));
+        let variables = Vec::from_iter(variables);
+        let parse = || Document::parse(file, text, "TIERCEL_AGENT__", variables.clone());
+
+        let mut document = parse();
+        let raw: Option<raw::RawConfig> = document.read(&document.root());
+        let config = raw.map(|mut raw| {
+            let response = raw.response.take();
+            Self {
+                response: response
+                    .map(|it| response::read(&it, parse()))
+                    .unwrap_or_default(),
+                ..validate::validate(raw, host_name, &mut document)
+            }
+        });
         document.finish(config)
     }
 }

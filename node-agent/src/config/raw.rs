@@ -6,7 +6,7 @@ use std::path::PathBuf;
 
 use schemars::JsonSchema;
 use serde::Deserialize;
-use tiercel_config::{ByteSize, Located, Redaction, TimeSpan};
+use tiercel_config::{ByteSize, Located, Redaction, Section, TimeSpan};
 use tiercel_http_client::HttpOptions;
 
 use super::{DropAction, Format};
@@ -26,6 +26,8 @@ pub(super) struct RawConfig {
     pub(super) containers: RawContainers,
     pub(super) uplink: RawUplink,
     pub(super) journal: RawJournal,
+    #[schemars(with = "Option<super::response::RawResponse>")]
+    pub(super) response: Option<Section>,
     pub(super) outputs: RawOutputs,
     pub(super) redaction: Redaction,
     pub(super) self_protection: RawSelfProtection,

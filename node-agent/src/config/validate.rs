@@ -5,7 +5,6 @@ use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 use std::time::Duration;
 
-use ipnet::IpNet;
 use tiercel_alert::{Redactor, SecretPattern};
 use tiercel_config::{ByteSize, Document, Located, TimeSpan};
 use tiercel_detection::TimeFormat;
@@ -18,7 +17,7 @@ use super::raw::{
     RawKubernetesApi, RawNode, RawScope, RawSource, RawTls, RawUplink,
 };
 use super::rules::rules;
-use super::values::{address, existing_file};
+use super::values::{address, existing_file, network};
 use super::{
     BundlesConfig, CaptureConfig, CaptureSource, Config, DEFAULT_INDICATORS, DnsConfig, DropAction,
     DropPolicy, JoinConfig, JournalConfig, KubernetesAuditConfig, Scope, SelfProtectionConfig,
@@ -113,6 +112,8 @@ pub(super) fn validate(raw: RawConfig, host_name: &str, document: &mut Document)
         containers: containers(raw.containers, api, document),
         journal: journal(raw.journal, uplink.as_ref(), &node_name, document),
         uplink,
+        // The caller reads this section on its own.
+        response: super::ResponseSection::Off,
         outputs: outputs(raw.outputs, document),
         redactor: raw
             .redaction
@@ -229,21 +230,10 @@ fn capture(raw: RawCapture, document: &mut Document) -> CaptureConfig {
 }
 
 fn dns(raw: &RawDns, document: &mut Document) -> DnsConfig {
-    let mut resolvers = Vec::new();
-    for resolver in &raw.resolvers {
-        let address = resolver.value.parse::<IpAddr>().map(IpNet::from);
-        match address.or_else(|_| resolver.value.parse()) {
-            Ok(network) => resolvers.push(network),
-            Err(_) => document.error(
-                resolver,
-                "expected an address or a network, such as 10.96.0.0/24",
-            ),
-        }
-    }
-
+    let resolvers = raw.resolvers.iter().filter_map(|it| network(it, document));
     DnsConfig {
         capture: raw.capture.unwrap_or(true),
-        resolvers,
+        resolvers: resolvers.collect(),
         resolve_names_in_rules: raw.resolve_names_in_rules,
     }
 }

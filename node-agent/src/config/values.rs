@@ -1,9 +1,10 @@
-//! Checks of values that several sections of the configuration have: addresses and files.
+//! Checks of values that several sections of the configuration have: addresses, networks and files.
 
 use std::fs::File;
-use std::net::{SocketAddr, ToSocketAddrs};
+use std::net::{IpAddr, SocketAddr, ToSocketAddrs};
 use std::path::PathBuf;
 
+use ipnet::IpNet;
 use tiercel_config::{Document, Located};
 
 /// Resolves `address:port`. Reports an error to `document` if that fails.
@@ -31,4 +32,17 @@ pub(super) fn existing_file(path: Located<PathBuf>, document: &mut Document) -> 
         );
     }
     path.value
+}
+
+/// Parses a network, or a single address. Reports an error to `document` if that fails.
+pub(super) fn network(text: &Located<String>, document: &mut Document) -> Option<IpNet> {
+    let address = text.value.parse::<IpAddr>().map(IpNet::from);
+    let network = address.or_else(|_| text.value.parse()).ok();
+    if network.is_none() {
+        document.error(
+            text,
+            "expected an address or a network, such as 10.96.0.0/24",
+        );
+    }
+    network
 }

@@ -257,6 +257,7 @@ impl DetectActor {
 
         report.events_total = self.detector.counters().evaluated;
         report.lost_total = self.dropped.total();
+        report.is_response_suspended = self.detector.is_response_suspended();
         report.dropped_by_class = self.dropped.by_class().into();
         if !uplink.try_report(report.clone()) {
             debug!("uplink is busy, the node report is sent with the next heartbeat");

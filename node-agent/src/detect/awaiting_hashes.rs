@@ -11,10 +11,11 @@ use std::time::Duration;
 
 use tiercel_alert::{Alert, FieldValue, Priority};
 use tiercel_detection::RuleSet;
-use tiercel_detection::event::{Event, HashedFile, KindSet, Process, kinds};
+use tiercel_detection::event::{Event, HashedFile, KindSet, Process, Trust, kinds};
 use tiercel_detection::field::{Class, FieldId};
 
 use crate::enrich::{OnDemandState, Sha256};
+use crate::respond::Alerted;
 
 /// An alert only lacks a detail without its hash, but an event can miss a rule. So an event waits
 /// at least this long, which is about twice the time for the largest file.
@@ -29,6 +30,9 @@ pub struct RaisedAlert {
     pub alert: Alert,
     process: Arc<Process>,
     lineage: Arc<[Arc<Process>]>,
+    trust: Trust,
+    /// The time of the event, in nanoseconds since boot.
+    boot_ns: u64,
 }
 
 impl RaisedAlert {
@@ -37,6 +41,18 @@ impl RaisedAlert {
             alert,
             process: Arc::clone(&event.process),
             lineage: Arc::clone(&event.lineage),
+            trust: event.trust,
+            boot_ns: event.time.0.saturating_sub(event.context.boot_offset_ns),
+        }
+    }
+
+    pub(super) fn for_response(&self) -> Alerted<'_> {
+        Alerted {
+            alert: &self.alert,
+            process: &self.process,
+            lineage: &self.lineage,
+            trust: self.trust,
+            boot_ns: self.boot_ns,
         }
     }
 }
@@ -184,6 +200,10 @@ impl AwaitingHashes {
 
     pub(super) fn advance_time(&mut self, elapsed: Duration) {
         self.now += elapsed;
+    }
+
+    pub(super) fn has_alerts(&self) -> bool {
+        !self.alerts.is_empty()
     }
 
     pub(super) fn is_empty(&self) -> bool {

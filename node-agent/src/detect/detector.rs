@@ -16,6 +16,7 @@ use super::pending_events::{HOST, PendingCounts, PendingEvents};
 use crate::capture::{KernelEvent, RequiredSyscalls, reads_environment};
 use crate::enrich::Enricher;
 use crate::journal::Recorder;
+use crate::respond::Policies;
 
 /// How often delayed events are checked if no other event arrives.
 pub const TICK: Duration = Duration::from_millis(25);
@@ -51,6 +52,7 @@ pub struct Detector {
     journal: Option<Recorder>,
     /// The types of events that the enricher builds for the journal, although no rule reads them.
     journal_only_kinds: KindSet,
+    response: Option<Policies>,
     received: u64,
     evaluated: u64,
     audit_events: u64,
@@ -85,6 +87,7 @@ impl Detector {
             awaiting_hashes,
             journal: None,
             journal_only_kinds: KindSet::EMPTY,
+            response: None,
             received: 0,
             evaluated: 0,
             audit_events: 0,
@@ -114,6 +117,17 @@ impl Detector {
     /// Returns the journal, if it is enabled.
     pub fn journal(&self) -> Option<&Recorder> {
         self.journal.as_ref()
+    }
+
+    /// Passes all alerts to the policies of response from now on, and returns their records as alerts.
+    pub fn set_response(&mut self, mut policies: Policies) {
+        policies.set_rules(self.engines.rules());
+        self.response = Some(policies);
+    }
+
+    /// Returns whether response is suspended; `None` without a responder.
+    pub fn is_response_suspended(&self) -> Option<bool> {
+        self.response.as_ref()?.is_suspended()
     }
 
     fn kinds_of_journal(&self) -> KindSet {
@@ -154,7 +168,12 @@ impl Detector {
                 self.enricher.awaits_metadata_of(id)
             }
         });
-        self.evaluate_ready()
+
+        let mut alerts = self.evaluate_ready();
+        if let Some(response) = &mut self.response {
+            alerts.extend(response.take_records(self.awaiting_hashes.has_alerts()));
+        }
+        alerts
     }
 
     /// Renews the metadata of containers. Must be called once per second.
@@ -195,6 +214,7 @@ impl Detector {
             self.awaiting_hashes.expire();
             alerts.extend(self.evaluate_delayed(Vec::new()));
         }
+        alerts.extend(self.response.iter_mut().flat_map(Policies::finish));
         alerts
     }
 
@@ -203,6 +223,10 @@ impl Detector {
     pub fn replace_rules(&mut self, rules: RuleSet) {
         prepare(&mut self.enricher, &rules);
         self.awaiting_hashes.set_rules(&rules);
+        if let Some(response) = &mut self.response {
+            response.set_rules(&rules);
+        }
+
         let previous = std::mem::replace(
             &mut self.engines,
             EnginePool::new(rules, self.context.clone(), self.threads),
@@ -305,6 +329,13 @@ impl Detector {
         let mut raised = Vec::new();
         self.engines
             .finish(oldest_of_each.into_iter().flatten().min(), &mut raised);
+
+        // Response does not wait for the hashes.
+        if let Some(response) = &mut self.response {
+            for raised in &raised {
+                response.consider(raised.for_response(), &self.enricher);
+            }
+        }
         self.awaiting_hashes.pass_alerts(raised)
     }
 }

@@ -32,6 +32,7 @@ pub use host::{
     Snapshot,
 };
 pub use linux_host::LinuxHost;
+pub(crate) use linux_host::cgroups::select as cgroup_of;
 pub use metrics::EnrichMetrics;
 pub use on_demand::{Hashes, OnDemandState, Sha256, ip_sockets, is_running};
 pub use process::PROCESSES_MAX;

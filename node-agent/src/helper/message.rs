@@ -8,12 +8,12 @@ use std::os::unix::net::UnixStream;
 /// that are read.
 const MESSAGE_BYTES_MAX: u32 = 128 << 20;
 
-pub(super) fn send(mut socket: &UnixStream, message: &[u8]) -> io::Result<()> {
+pub(crate) fn send(mut socket: &UnixStream, message: &[u8]) -> io::Result<()> {
     let length = u32::try_from(message.len()).map_err(io::Error::other)?;
     socket.write_all(&[&length.to_ne_bytes(), message].concat())
 }
 
-pub(super) fn receive(mut socket: &UnixStream) -> io::Result<Vec<u8>> {
+pub(crate) fn receive(mut socket: &UnixStream) -> io::Result<Vec<u8>> {
     let mut length = [0; 4];
     socket.read_exact(&mut length)?;
     let length = u32::from_ne_bytes(length);

@@ -17,8 +17,10 @@ mod worker;
 use crate::host_files::{NamedFile, NamedFilesQuery, named_files};
 
 pub use lookup::{AnyLookup, Lookup};
+pub(crate) use message::{receive, send};
 pub(crate) use pool::{new_worker, report_health, reset_budget, start};
 pub use serve::{COMMAND, Role, serve};
+pub(crate) use serve::{READING, become_child, child_command, keep_only};
 pub(crate) use worker::{Supervisor, Worker};
 
 /// Finds the files at the paths in rules. Both capture and enrichment use this lookup.

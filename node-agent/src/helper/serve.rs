@@ -1,5 +1,6 @@
 //! The supervisor and the workers. The standard input of each is a socket to the agent.
 
+use std::ffi::CStr;
 use std::io::{self, IoSliceMut};
 use std::mem::MaybeUninit;
 use std::os::fd::{AsFd as _, OwnedFd};
@@ -23,7 +24,8 @@ use crate::seccomp;
 pub const COMMAND: &str = "helper";
 
 /// The capabilities for reading the files of other users, and their processes in /proc.
-const READING: CapabilitySet = CapabilitySet::DAC_READ_SEARCH.union(CapabilitySet::SYS_PTRACE);
+pub(crate) const READING: CapabilitySet =
+    CapabilitySet::DAC_READ_SEARCH.union(CapabilitySet::SYS_PTRACE);
 
 /// What a helper process does, and so which privileges it has.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
@@ -38,7 +40,7 @@ pub enum Role {
 
 impl Role {
     /// Returns the command-line argument of this role, and the name of its process.
-    fn names(self) -> (&'static str, &'static std::ffi::CStr) {
+    fn names(self) -> (&'static str, &'static CStr) {
         match self {
             Self::Supervisor => ("supervisor", c"tiercel-helper"),
             Self::Files => ("files", c"tiercel-files"),
@@ -46,20 +48,40 @@ impl Role {
         }
     }
 
-    /// Returns the command that starts a process in this role. The process does not inherit the
-    /// agent's output, because a stuck process would keep that output open.
+    /// Returns the command that starts a process in this role.
     pub(super) fn command(self, socket: OwnedFd) -> Command {
         let (argument, name) = self.names();
-        let mut command = Command::new("/proc/self/exe");
-        command
-            .arg0(&*name.to_string_lossy())
-            .args([COMMAND, argument]);
-        command
-            .stdin(socket)
-            .stdout(Stdio::null())
-            .stderr(Stdio::null());
-        command
+        child_command(name, &[COMMAND, argument], socket)
     }
+}
+
+/// Returns the command that starts the agent's program as a child with this name. The child does not
+/// inherit the agent's output, because a stuck process would keep that output open.
+pub(crate) fn child_command(name: &CStr, arguments: &[&str], socket: OwnedFd) -> Command {
+    let mut command = Command::new("/proc/self/exe");
+    command.arg0(&*name.to_string_lossy()).args(arguments);
+    command
+        .stdin(socket)
+        .stdout(Stdio::null())
+        .stderr(Stdio::null());
+    command
+}
+
+/// Prepares a process that [`child_command`] has started, and returns its socket to the agent.
+pub(crate) fn become_child(name: &CStr) -> io::Result<UnixStream> {
+    set_name(name)?;
+
+    // Service managers and `pkill` send these signals to the children too, while the agent still
+    // needs them.
+    SigSet::from_iter([
+        Signal::SIGHUP,
+        Signal::SIGINT,
+        Signal::SIGTERM,
+        Signal::SIGUSR1,
+    ])
+    .thread_block()?;
+
+    Ok(io::stdin().as_fd().try_clone_to_owned()?.into())
 }
 
 /// Runs until the agent closes the socket. This is the main function of a helper process: it drops
@@ -69,21 +91,9 @@ impl Role {
 /// If the privileges cannot be dropped, or the agent has exited.
 pub fn serve(role: Role, lookups: &[&dyn AnyLookup]) -> anyhow::Result<()> {
     let (_, process_name) = role.names();
-    set_name(process_name)?;
+    let socket = become_child(process_name)?;
 
-    // Service managers and `pkill` send these signals to the helper processes too, while the agent
-    // still needs the helpers.
-    SigSet::from_iter([
-        Signal::SIGHUP,
-        Signal::SIGINT,
-        Signal::SIGTERM,
-        Signal::SIGUSR1,
-    ])
-    .thread_block()?;
-
-    // The socket to the agent is the standard input. Each role keeps only the capabilities that it
-    // needs.
-    let socket = UnixStream::from(io::stdin().as_fd().try_clone_to_owned()?);
+    // Each role keeps only the capabilities that it needs.
     match role {
         Role::Supervisor => keep_only(READING | CapabilitySet::SYS_CHROOT)?,
         Role::Files => {
@@ -158,7 +168,7 @@ fn supervise(socket: &UnixStream) -> anyhow::Result<()> {
 }
 
 /// Drops all capabilities except `kept`.
-fn keep_only(kept: CapabilitySet) -> io::Result<()> {
+pub(crate) fn keep_only(kept: CapabilitySet) -> io::Result<()> {
     let held = capabilities(None)?;
     let own = held.permitted & kept;
     set_no_new_privs(true)?;

@@ -3,6 +3,7 @@
 //! Falco's DaemonSet mounts parts of the host below `HOST_ROOT`, including /proc. All other files
 //! of the host are found through the root directory of init, `/proc/1/root`.
 
+mod cgroup_roots;
 mod mounts;
 mod named_files;
 mod namespaces;
@@ -16,6 +17,7 @@ use std::sync::{LazyLock, OnceLock};
 
 use nix::fcntl::{OFlag, OpenHow, ResolveFlag, openat2};
 
+pub(crate) use cgroup_roots::cgroup_roots;
 pub use named_files::NamedFile;
 pub(crate) use named_files::{NAMED_PATHS_MAX, NamedFilesQuery, named_files};
 pub(crate) use namespaces::{

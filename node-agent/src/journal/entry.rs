@@ -111,7 +111,7 @@ impl EntryBuilder {
 }
 
 /// Compares all that [`origin_of`] reads of two processes.
-fn have_same_origin(one: &Process, other: &Process) -> bool {
+pub(crate) fn have_same_origin(one: &Process, other: &Process) -> bool {
     one.origin.as_ref().map(Arc::as_ptr) == other.origin.as_ref().map(Arc::as_ptr)
         && one.container.as_ref().map(Arc::as_ptr) == other.container.as_ref().map(Arc::as_ptr)
         && one.cgroup == other.cgroup

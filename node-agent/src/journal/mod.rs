@@ -40,7 +40,7 @@ use crate::health::report_problem;
 use crate::metrics::counter_with;
 use crate::uplink::UplinkHandle;
 
-pub(crate) use entry::{lasting_part, masked, origin_of};
+pub(crate) use entry::{have_same_origin, lasting_part, masked, origin_of};
 pub use recorder::{Recorder, Trigger};
 pub(crate) use search::search;
 pub(crate) use store::Reader;

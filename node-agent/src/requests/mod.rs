@@ -1,24 +1,29 @@
-//! Answers the requests of the cluster: searches of the journal, and lists of running processes.
+//! Answers the requests of the cluster: searches of the journal, lists of running processes, and the
+//! responses of people.
 //!
-//! The uplink runs each request on a thread where it may block. Both requests only read, and their
-//! answers are masked like alerts.
+//! The uplink runs each request on a thread where it may block. The answers are masked like alerts. Only
+//! the responder can change anything, and only as far as the node permits.
 
 mod processes;
 
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use actix::Recipient;
 use tiercel_alert::Redactor;
+use tiercel_detection::event::Process;
 use tiercel_proto::v1::{self, agent_request, agent_response};
 use tokio::runtime::Handle;
 use tokio::sync::Mutex;
 use tokio::time::timeout_at;
 
 use crate::capture::Scope;
+use crate::config::{Config, ResponseSection};
 use crate::detect::actor::ListProcesses;
 use crate::journal::{self, Reader};
+use crate::respond::ResponderHandle;
 use crate::time_debt::TimeDebt;
-use crate::uplink::Responder;
+use crate::uplink::RequestHandler;
 
 /// Limit for one search. The default size of the journal takes about as long on a slow machine.
 const SEARCH_TIME_MAX: Duration = Duration::from_secs(3);
@@ -38,16 +43,25 @@ pub struct Requests {
     detect: Recipient<ListProcesses>,
     scope: Scope,
     redactor: Option<Redactor>,
+    responder: Option<ResponderHandle>,
+    /// Whether the node has a section `response`, even if no responder runs.
+    wants_response: bool,
 }
 
 impl Requests {
-    pub fn new(config: &crate::config::Config, detect: Recipient<ListProcesses>) -> Self {
+    pub fn new(
+        config: &Config,
+        detect: Recipient<ListProcesses>,
+        responder: Option<ResponderHandle>,
+    ) -> Self {
         Self {
             journal: config.active_journal().map(Reader::new),
             debt: Mutex::default(),
             detect,
             scope: config.capture.scope.clone(),
             redactor: config.redactor.clone(),
+            responder,
+            wants_response: config.response != ResponseSection::Off,
         }
     }
 
@@ -70,11 +84,7 @@ impl Requests {
         found.map_err(|error| format!("it cannot read its journal: {error}"))
     }
 
-    fn list_processes(
-        &self,
-        wanted: &v1::ListProcesses,
-        deadline: Instant,
-    ) -> Result<v1::RunningProcesses, String> {
+    fn process_table(&self, deadline: Instant) -> Result<Vec<Arc<Process>>, String> {
         let asking = async {
             let table = self.detect.send(ListProcesses);
             timeout_at(deadline.into(), table).await
@@ -84,17 +94,48 @@ impl Requests {
         };
 
         table.retain(|process| self.scope.permits_cgroup(&process.cgroup));
-        Ok(processes::list(
-            table,
-            wanted,
-            self.redactor.as_ref(),
-            deadline,
-        ))
+        Ok(table)
+    }
+
+    fn list_processes(
+        &self,
+        wanted: &v1::ListProcesses,
+        deadline: Instant,
+    ) -> Result<v1::RunningProcesses, String> {
+        let table = self.process_table(deadline)?;
+        let responder = self.responder.as_ref();
+        let mut answer =
+            processes::list(table, wanted, self.redactor.as_ref(), responder, deadline);
+
+        if responder.is_none() && self.wants_response {
+            let problem = "response has failed to start; see the health of the agent".to_owned();
+            answer.response = Some(v1::ResponseOffer {
+                problem,
+                ..Default::default()
+            });
+        }
+        Ok(answer)
+    }
+
+    fn responder(&self) -> Result<&ResponderHandle, String> {
+        self.responder
+            .as_ref()
+            .ok_or_else(|| "response is off on this node".to_owned())
+    }
+
+    fn respond(
+        &self,
+        wanted: v1::Respond,
+        deadline: Instant,
+    ) -> Result<v1::ResponseResult, String> {
+        let responder = self.responder()?;
+        let table = self.process_table(deadline)?;
+        responder.respond(wanted, &table, self.redactor.as_ref(), deadline)
     }
 }
 
-impl Responder for Requests {
-    fn respond(&self, request: agent_request::Kind, deadline: Instant) -> agent_response::Kind {
+impl RequestHandler for Requests {
+    fn handle(&self, request: agent_request::Kind, deadline: Instant) -> agent_response::Kind {
         let answer = match request {
             agent_request::Kind::SearchJournal(wanted) => self
                 .search(&wanted.text, deadline)
@@ -102,6 +143,19 @@ impl Responder for Requests {
             agent_request::Kind::ListProcesses(wanted) => self
                 .list_processes(&wanted, deadline)
                 .map(agent_response::Kind::RunningProcesses),
+            agent_request::Kind::Respond(wanted) => self
+                .respond(wanted, deadline)
+                .map(agent_response::Kind::ResponseResult),
+            agent_request::Kind::Undo(wanted) => self
+                .responder()
+                .and_then(|responder| responder.undo(wanted, deadline))
+                .map(agent_response::Kind::ResponseResult),
+            // A node without a responder is as good as suspended.
+            agent_request::Kind::SuspendResponse(wanted) => self
+                .responder
+                .as_ref()
+                .map_or(Ok(()), |it| it.suspend(wanted.is_suspended, deadline))
+                .map(|()| agent_response::Kind::Suspension(wanted)),
         };
         answer.unwrap_or_else(agent_response::Kind::Error)
     }

@@ -12,6 +12,7 @@ use tiercel_proto::v1;
 
 use crate::enrich::{ip_sockets, is_running};
 use crate::journal::{lasting_part, masked, origin_of};
+use crate::respond::ResponderHandle;
 
 /// Limits for an answer. A person cannot read more.
 const PROCESSES_MAX: usize = 100;
@@ -22,6 +23,7 @@ pub(super) fn list(
     mut table: Vec<Arc<Process>>,
     wanted: &v1::ListProcesses,
     redactor: Option<&Redactor>,
+    responder: Option<&ResponderHandle>,
     deadline: Instant,
 ) -> v1::RunningProcesses {
     let origins = Vec::from_iter(wanted.origins.iter().map(lasting_part));
@@ -37,9 +39,12 @@ pub(super) fn list(
     let mut answer = v1::RunningProcesses {
         processes: Vec::new(),
         total: u32::try_from(table.len()).unwrap_or(u32::MAX),
+        response: responder.map(|responder| responder.offer(&origins)),
     };
     for process in table.iter().take(PROCESSES_MAX) {
-        answer.processes.push(describe(process, redactor));
+        answer
+            .processes
+            .push(describe(process, redactor, responder));
 
         if answer.encoded_len() > ANSWER_BYTES_MAX {
             answer.processes.pop();
@@ -52,7 +57,11 @@ pub(super) fn list(
     answer
 }
 
-fn describe(process: &Process, redactor: Option<&Redactor>) -> v1::RunningProcess {
+fn describe(
+    process: &Process,
+    redactor: Option<&Redactor>,
+    responder: Option<&ResponderHandle>,
+) -> v1::RunningProcess {
     let mut command_line = masked(&process.command_line, redactor);
     shorten(&mut command_line, COMMAND_BYTES_MAX);
 
@@ -62,5 +71,9 @@ fn describe(process: &Process, redactor: Option<&Redactor>) -> v1::RunningProces
         user: process.user.name.to_string(),
         command_line,
         sockets: ip_sockets(process.key),
+        started_boot_nanos: process.key.started_boot_ns,
+        targets: responder
+            .map(|it| it.targets_of(process))
+            .unwrap_or_default(),
     }
 }

@@ -18,7 +18,7 @@ use tonic::Streaming;
 
 use super::join::{REFUSED, awaits_renewal, has_certificate, join};
 use super::messages::{Attempt, ConnectionCommand, ConnectionEvent, WorkerCommand};
-use super::responder::SharedResponder;
+use super::request_handler::SharedHandler;
 use super::state_machine::WINDOW_BATCHES_MAX;
 use crate::config::JoinConfig;
 use crate::health::components;
@@ -50,7 +50,7 @@ pub(super) struct Connection {
     /// Whether the last attempt was refused, so that the agent has to join again.
     pub(super) is_refused: bool,
     pub(super) server_name: Option<String>,
-    pub(super) responder: SharedResponder,
+    pub(super) handler: SharedHandler,
     pub(super) inbox: mpsc::Receiver<ConnectionCommand>,
     /// A weak sender, so that the worker stops when the last [`UplinkHandle`](super::UplinkHandle)
     /// is dropped.
@@ -218,7 +218,7 @@ impl Connection {
                 },
                 response = responses.message() => match response {
                     Ok(Some(v1::ForwardResponse { kind: Some(v1::forward_response::Kind::Request(request)) })) => {
-                        self.responder.start(request, &requests);
+                        self.handler.start(request, &requests);
                     }
                     Ok(Some(response)) => self.report(attempt, ConnectionEvent::Response(response)).await,
                     Ok(None) => return "aggregator closed the stream".to_owned(),

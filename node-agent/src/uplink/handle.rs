@@ -21,7 +21,7 @@ use super::members::KnownMembers;
 use super::messages::{PendingActivity, WorkerCommand};
 use super::metrics::{NodeReport, UplinkStatus};
 use super::renewal::{Certificate, Renewal};
-use super::responder::{Responder, SharedResponder};
+use super::request_handler::{RequestHandler, SharedHandler};
 use super::spool::{Spool, SpoolError};
 use super::worker::{BundleExchange, COMMANDS_MAX, SharedStatus, Worker};
 
@@ -33,7 +33,7 @@ pub struct UplinkHandle {
     status: SharedStatus,
     bundles: BundleExchange,
     certificate: Certificate,
-    responder: SharedResponder,
+    handler: SharedHandler,
 }
 
 impl UplinkHandle {
@@ -88,8 +88,8 @@ impl UplinkHandle {
     }
 
     /// Sets what answers the requests of the cluster. Only the first call has an effect.
-    pub fn set_responder(&self, responder: Arc<dyn Responder>) {
-        drop(self.responder.responder.set(responder));
+    pub fn set_request_handler(&self, handler: Arc<dyn RequestHandler>) {
+        drop(self.handler.handler.set(handler));
     }
 
     /// Returns the messages about rule bundles.
@@ -212,7 +212,7 @@ pub fn start(config: UplinkConfig, fallback: Option<Fallback>) -> Result<UplinkH
         status: worker.status(),
         bundles: worker.bundles(),
         certificate: Certificate::new(credentials.clone(), &config),
-        responder: SharedResponder::default(),
+        handler: SharedHandler::default(),
     };
 
     let renewal = Renewal {
@@ -228,7 +228,7 @@ pub fn start(config: UplinkConfig, fallback: Option<Fallback>) -> Result<UplinkH
         join: config.join,
         is_refused: false,
         server_name: config.server_name,
-        responder: handle.responder.clone(),
+        handler: handle.handler.clone(),
         inbox: connection_inbox,
         worker: handle.commands.downgrade(),
     };

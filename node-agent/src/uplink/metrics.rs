@@ -70,6 +70,8 @@ pub struct NodeReport {
     pub rules: Bytes,
     /// The digest of the BPF programs.
     pub programs_sha256: String,
+    /// `None` if the node has no responder.
+    pub is_response_suspended: Option<bool>,
 }
 
 impl UplinkStatus {

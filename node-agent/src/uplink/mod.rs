@@ -17,7 +17,7 @@ mod messages;
 mod metrics;
 mod node_addresses;
 mod renewal;
-mod responder;
+mod request_handler;
 pub mod spool;
 mod state_machine;
 #[cfg(test)]
@@ -29,6 +29,6 @@ pub use fallback::Fallback;
 pub use handle::{StartError, UplinkHandle, start};
 pub use join::{has_certificate, is_refused, join};
 pub use metrics::{ConnectionState, NodeReport, UplinkMetrics, UplinkStatus};
-pub use responder::Responder;
+pub use request_handler::RequestHandler;
 pub use spool::SpoolOptions;
 pub use worker::BundleExchange;

@@ -60,6 +60,14 @@ impl BundleExchange {
         self.exceptions.send_replace(None)
     }
 
+    /// Returns whether the active rules are those of a bundle on trial.
+    pub fn is_on_trial(&self) -> bool {
+        self.status
+            .borrow()
+            .as_ref()
+            .is_some_and(|status| status.on_trial)
+    }
+
     /// Sets the status of the bundle in heartbeats. A change triggers a heartbeat at once.
     pub fn report(&self, status: v1::BundleStatus) {
         self.status
@@ -618,6 +626,7 @@ impl Worker {
             rules_sha256: report.rules_sha256,
             rules_description_sha256,
             programs_sha256: report.programs_sha256,
+            is_response_suspended: report.is_response_suspended,
             not_monitored: report
                 .not_monitored
                 .into_iter()

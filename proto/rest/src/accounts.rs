@@ -23,6 +23,7 @@ string_enum! {
     pub enum Role {
         Viewer = "viewer",
         Analyst = "analyst",
+        Responder = "responder",
         Admin = "admin",
     }
 }

@@ -4,6 +4,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::string_enum::string_enum;
+use crate::{HostResponse, ResponseTarget};
 
 /// What the origin of an incident did, from its alerts and from the journals of its hosts.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
@@ -167,6 +168,8 @@ pub struct RunningProcesses {
     pub knows_all_alerts: bool,
     /// The hosts of the incident whose processes are unknown.
     pub missing: Vec<MissingHost>,
+    /// What each host that has answered lets a person do.
+    pub response: Vec<HostResponse>,
 }
 
 /// A process that runs now.
@@ -187,6 +190,10 @@ pub struct RunningProcess {
     pub sockets: Vec<String>,
     /// Whether the process has caused an alert of the incident.
     pub alerted: bool,
+    /// Identifies the process on its host for a response, although its PID may be reused.
+    pub id: String,
+    /// The targets that its host permits for it.
+    pub targets: Vec<ResponseTarget>,
 }
 
 /// A host that could not be asked.

@@ -26,6 +26,7 @@ mod findings;
 mod incidents;
 mod notifications;
 mod processes;
+mod response;
 mod revocations;
 mod rules;
 mod search;
@@ -82,6 +83,10 @@ pub use notifications::{
     ReceiverTest, Receivers, Resend, ResendAlerts, Resent, Route, Routes, Step, StepKind,
 };
 pub use processes::{Process, ProcessAlert, ProcessTree};
+pub use response::{
+    ActiveAction, HostResponse, NewResponse, NewUndo, ResponseAction, ResponseOutcome,
+    ResponseResult, ResponseTarget, Suspension,
+};
 pub use revocations::{CertificateRole, NewRevocation, Revocation, Revocations};
 pub use rules::{Macro, Rule, RuleDefinition, RuleDetails, Rules, Verdicts};
 pub use search::{

@@ -4,14 +4,18 @@
 - {values: {aggregator: {replicas: 2}}, error: ["must be one of 1, 3, 5"]}
 - {values: {falco: {load_plugins: [json, cloudtrail]}}, error: [cloudtrail is not supported]}
 - {values: {driver: {kind: gvisor}}, error: [gVisor]}
-- {values: {responseActions: {enabled: true}}, error: [Talon]}
+- {values: {responseActions: {enabled: true}}, error: [response.enabled, Talon as a receiver]}
+- {values: {agent: {config: {response: {mode: enforce}}}}, error: [needs response.enabled]}
+- values: {response: {enabled: true}, agent: {config: {response: {protect: {namespaces: [bank]}}}}}
+  agent: ["namespaces: [bank, falco]"]
+  DaemonSet/falco-agent: [KILL]
 - values: {falco: {httpOutput: {enabled: true}, grpc: {enabeld: true}}, tolerationz: [a], rbac: {create: false}}
   aggregator: ["falco.httpOutput: unknown value; did you mean http_output?", "did you mean enabled?", "did you mean tolerations?", its own accounts]
 - {values: {falco: {grpc: null}, falcosidekick: null}, aggregator: ["notes: []"]}
 - values: {}
   agent: ["builtin: true", not pull, "server: 'falco.falco.svc:2802'", "listen: '[::]:8765'"]
   aggregator: [not 0.0.0.0, not api_http]
-  DaemonSet/falco-agent: [not initContainers, "values: [linux]", "values: [fargate]"]
+  DaemonSet/falco-agent: [not initContainers, not KILL, "values: [linux]", "values: [fargate]"]
   Service/falco: ["prometheus.io/scrape: 'true'"]
 - values: {customRules: {a.yaml: "[]"}}
   agent: ["artifacts: ['falco-rules:5']", "builtin: true", "files: [/etc/tiercel/rules.d]"]

@@ -17,13 +17,15 @@ pub(crate) enum Permission {
     Acknowledge,
     /// Search the journals of all agents.
     SearchActivity,
+    /// Kill, pause, isolate and collect as far as a node permits that, undo it, and suspend response.
+    Respond,
     /// Add alerts, as agents do.
     AddAlerts,
     /// Resend or discard notifications, retry them, and test receivers.
     ManageNotifications,
     /// Add, change and remove users, and revoke their tokens and client certificates.
     ManageUsers,
-    /// Remove and revoke agents, and create the tokens with which hosts join.
+    /// Remove and revoke agents, create the tokens with which hosts join, and resume response.
     ManageAgents,
     /// Add, change and remove members, and choose the leader.
     ManageMembers,
@@ -38,7 +40,7 @@ pub(crate) enum Permission {
 }
 
 /// The permissions that each role has in addition to the permissions of the role before it.
-const ADDED: [(ClientRole, &[Permission]); 3] = [
+const ADDED: [(ClientRole, &[Permission]); 4] = [
     (
         ClientRole::Viewer,
         &[
@@ -57,6 +59,7 @@ const ADDED: [(ClientRole, &[Permission]); 3] = [
             Permission::ManageNotifications,
         ],
     ),
+    (ClientRole::Responder, &[Permission::Respond]),
     (
         ClientRole::Admin,
         &[
@@ -91,6 +94,7 @@ impl Permission {
             Self::Silence => "silence",
             Self::Acknowledge => "acknowledge",
             Self::SearchActivity => "search_activity",
+            Self::Respond => "respond",
             Self::AddAlerts => "add_alerts",
             Self::ManageNotifications => "manage_notifications",
             Self::ManageUsers => "manage_users",

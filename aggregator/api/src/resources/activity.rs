@@ -43,7 +43,10 @@ pub(crate) fn reason_for(api: &Api, agent: &str, answer: Option<agent_response::
     match answer {
         Some(agent_response::Kind::Error(reason)) => reason,
         Some(
-            agent_response::Kind::JournalMatches(_) | agent_response::Kind::RunningProcesses(_),
+            agent_response::Kind::JournalMatches(_)
+            | agent_response::Kind::RunningProcesses(_)
+            | agent_response::Kind::ResponseResult(_)
+            | agent_response::Kind::Suspension(_),
         ) => "its answer does not fit the request".to_owned(),
         None => absence_of(api, agent, TIME_MAX)
             .unwrap_or_else(|| "it is not connected to a member that responds".to_owned()),

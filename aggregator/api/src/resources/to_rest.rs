@@ -158,6 +158,7 @@ pub(crate) fn role(role: ClientRole) -> rest::Role {
     match role {
         ClientRole::Viewer => rest::Role::Viewer,
         ClientRole::Analyst => rest::Role::Analyst,
+        ClientRole::Responder => rest::Role::Responder,
         ClientRole::Admin => rest::Role::Admin,
     }
 }

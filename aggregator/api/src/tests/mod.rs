@@ -1890,7 +1890,7 @@ async fn quarantined_node_serves_only_its_status() {
     );
 }
 
-/// Sends every request of the API as viewer, analyst and admin, each with a certificate, a session
+/// Sends every request of the API with each role, each time with a certificate, a session
 /// and a token, and without any of them.
 ///
 /// `add_user` creates a user with a role, and returns the secrets of a session and of a token,
@@ -1928,6 +1928,7 @@ async fn every_route_requires_its_permission() {
             | Permission::SearchActivity
             | Permission::AddAlerts
             | Permission::ManageNotifications => ClientRole::Analyst,
+            Permission::Respond => ClientRole::Responder,
             Permission::ManageUsers
             | Permission::ManageAgents
             | Permission::ManageMembers

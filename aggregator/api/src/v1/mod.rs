@@ -28,5 +28,6 @@ pub(crate) mod session;
 pub(crate) mod sso;
 pub(crate) mod status;
 pub(crate) mod stream;
+pub(crate) mod suspension;
 pub(crate) mod users;
 pub(crate) mod views;

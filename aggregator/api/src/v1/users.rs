@@ -317,7 +317,7 @@ fn unknown(name: &str) -> ApiError {
 fn parse_role(role: &rest::Role) -> Result<ClientRole, ApiError> {
     role.as_str()
         .parse()
-        .map_err(|error| ApiError::parameter("role", error, "viewer, analyst or admin"))
+        .map_err(|error| ApiError::parameter("role", error, "viewer, analyst, responder or admin"))
 }
 
 fn check_scope(text: String) -> Result<Text, ApiError> {

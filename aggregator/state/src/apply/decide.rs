@@ -6,6 +6,7 @@ use tiercel_alert::{Priority, Text};
 use tiercel_proto::AlertId;
 
 use super::converse::{Offer, Passed};
+use super::responses;
 use crate::delivery::conversation::Subject;
 use crate::delivery::digest::Entry;
 use crate::suppress::rate_limits::RateLimited;
@@ -53,8 +54,10 @@ impl State {
             incident: None,
         };
 
-        // A silenced alert is only stored. It neither begins an incident nor changes one.
-        if let Some(silence) = self.silences.suppress(&record.alert, self.now) {
+        if let Some(response) = responses::record_of(&record.alert) {
+            self.log_response(&record.alert, response);
+        } else if let Some(silence) = self.silences.suppress(&record.alert, self.now) {
+            // A silenced alert is only stored. It neither begins an incident nor changes one.
             record.outcome = AlertOutcome::Silenced {
                 by: silence.id,
                 author: silence.author.clone(),

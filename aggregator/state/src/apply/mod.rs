@@ -11,6 +11,7 @@ pub(crate) mod delivery_log;
 mod explain;
 #[cfg(test)]
 mod render;
+mod responses;
 mod restore;
 mod triage;
 mod user_actions;
@@ -102,6 +103,7 @@ pub struct State {
     pub(super) rule_sets: RuleSets,
     rule_bundles: RuleBundles,
     revocations: Revocations,
+    is_response_suspended: bool,
 
     // The cluster and its users.
     pub(super) membership: Membership,
@@ -216,6 +218,11 @@ impl State {
     pub fn expiry_time(&self, now: UnixMillis) -> UnixMillis {
         let jump_ms = self.time_jump(now).map_or(0, |jump| jump.length_ms);
         UnixMillis(now.0.saturating_sub(jump_ms))
+    }
+
+    /// Returns whether all nodes are to treat their responses as dry runs.
+    pub fn is_response_suspended(&self) -> bool {
+        self.is_response_suspended
     }
 
     /// Returns the changes that people and programs made, the latest first.

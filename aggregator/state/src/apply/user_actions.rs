@@ -8,6 +8,10 @@ use crate::{
     UserAction, UserActionError, View, rfc3339,
 };
 
+/// How long a change counts as a repetition. An agent refuses a repeated request for longer, so that none is
+/// carried out twice with one entry.
+const REPETITION_MS: u64 = 5 * 60_000;
+
 impl State {
     /// Applies an action and adds it to the audit log. `author` also becomes the author of the
     /// silence, decision, note or view that the action creates.
@@ -121,7 +125,19 @@ impl State {
                 let count = format!("{} alerts", alerts.len());
                 Change::new("resend alerts", receiver, "", count)
             }
-            UserAction::Record(change) => change,
+            UserAction::RecordOnce(change) if self.has_just_recorded(&author, &change) => {
+                return Ok(());
+            }
+            UserAction::Record(change) | UserAction::RecordOnce(change) => change,
+            UserAction::SuspendResponse { is_suspended } => {
+                self.is_response_suspended = is_suspended;
+                let action = if is_suspended {
+                    "suspend response"
+                } else {
+                    "resume response"
+                };
+                Change::new(action, "all nodes", "", "")
+            }
             UserAction::ChangeBundles(change) => {
                 match self
                     .rule_bundles
@@ -135,6 +151,13 @@ impl State {
 
         self.record_change(author, change);
         Ok(())
+    }
+
+    fn has_just_recorded(&self, author: &Author, change: &Change) -> bool {
+        let mut recent = self
+            .audit_log()
+            .take_while(|entry| self.now.since_ms(entry.at) < REPETITION_MS);
+        recent.any(|entry| entry.author == *author && entry.change == *change)
     }
 
     /// Creates or updates a silence, and cancels the pending notifications that it covers.

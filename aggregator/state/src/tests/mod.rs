@@ -9,6 +9,7 @@ mod incidents;
 mod outbox;
 mod properties;
 mod records;
+mod responses;
 mod shares;
 mod silences;
 mod updates;

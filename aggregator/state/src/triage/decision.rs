@@ -3,8 +3,9 @@
 use serde::{Deserialize, Serialize};
 use tiercel_alert::Text;
 use tiercel_proto::AlertId;
+use tiercel_proto::response::Record;
 
-use crate::UnixMillis;
+use crate::{Sender, UnixMillis};
 
 /// The status of an incident. The order is from the one that needs the most attention to the one
 /// that needs none.
@@ -121,4 +122,9 @@ pub enum IncidentEvent {
     /// The component is healthy again, which has resolved the incident.
     Recovered,
     Expired,
+    /// A node has decided about a response. All in the record is what its agent has said.
+    Responded {
+        agent: Sender,
+        record: Box<Record>,
+    },
 }

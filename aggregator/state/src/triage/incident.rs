@@ -4,6 +4,7 @@
 use serde::{Deserialize, Serialize};
 use tiercel_alert::{Fingerprint, Origin, OriginKind, Priority, RowKey, Tactics, Text};
 use tiercel_proto::AlertId;
+use tiercel_proto::response::Record;
 
 use super::finding::{FINDING_BYTES, Finding, Occurrence};
 use crate::collections::persistent_map::PersistentMap;
@@ -31,10 +32,15 @@ pub(crate) const FINDINGS_PER_RULE_MAX: u64 = 25_000;
 const PLACES_MAX: usize = 16;
 const CONTRIBUTORS_MAX: usize = 32;
 
-/// Limit for the entries of the log. Beyond it, the oldest entry that is no comment is removed.
+/// Limit for the entries of the log. Beyond it, the oldest entry that is no comment and no response is
+/// removed.
 const LOG_ENTRIES_MAX: usize = 400;
 /// Limit for the comments among them. Further comments are rejected.
 const COMMENTS_MAX: usize = LOG_ENTRIES_MAX / 2;
+/// Limits for the records of responses among them, and for those of one agent. Half of each is kept for
+/// the records of what has had an effect. The history has the further ones.
+const RESPONSES_MAX: usize = 150;
+const RESPONSES_OF_AGENT_MAX: usize = 50;
 
 /// What an incident and each of its rules, places, further occurrences and further contributors
 /// take of a share, in addition to their texts.
@@ -175,7 +181,7 @@ impl Incident {
             IncidentEvent::Reopened { .. } | IncidentEvent::Recovered | IncidentEvent::Expired => {
                 true
             }
-            IncidentEvent::Notified { .. } => false,
+            IncidentEvent::Notified { .. } | IncidentEvent::Responded { .. } => false,
         })
     }
 
@@ -493,11 +499,44 @@ impl Incident {
 
     pub(crate) fn log(&mut self, event: IncidentEvent, at: UnixMillis) {
         if self.log.len() >= LOG_ENTRIES_MAX
-            && let Some(oldest) = self.log.iter().position(|entry| !is_comment(entry))
+            && let Some(oldest) = self
+                .log
+                .iter()
+                .position(|entry| !is_comment(entry) && response_of(entry).is_none())
         {
             self.log.remove(oldest);
         }
         self.log.push(LogEntry { at, event });
+    }
+
+    /// Logs the record of a response and charges its agent, unless the log has it or has no room.
+    pub(super) fn log_response(
+        &mut self,
+        agent: &Sender,
+        record: Record,
+        shares: &mut Shares,
+        now: UnixMillis,
+    ) {
+        let logged = Vec::from_iter(self.log.iter().filter_map(response_of));
+        let of_agent = Vec::from_iter(logged.iter().filter(|(sender, _)| *sender == agent));
+
+        // After a restart, an agent repeats the records that may not have reached its spool.
+        let is_known = of_agent
+            .iter()
+            .any(|(_, known)| known.id == record.id && known.outcome == record.outcome);
+        let divisor = if record.outcome.has_effect() { 1 } else { 2 };
+        let has_room = logged.len() < RESPONSES_MAX / divisor
+            && of_agent.len() < RESPONSES_OF_AGENT_MAX / divisor;
+        if is_known || !has_room {
+            return;
+        }
+
+        shares.charge(agent, response_bytes(&record));
+        let event = IncidentEvent::Responded {
+            agent: agent.clone(),
+            record: Box::new(record),
+        };
+        self.log(event, now);
     }
 
     /// Drops the findings, and gives their memory back to their senders.
@@ -528,7 +567,11 @@ impl Incident {
             .chain(of_contributors)
             .map(|sender| (sender, PART_BYTES));
 
+        let responses = self.log.iter().filter_map(response_of);
+        let responses = responses.map(|(agent, record)| (agent, response_bytes(record)));
+
         std::iter::once((&self.sender, self.own_bytes()))
+            .chain(responses)
             .chain(rules)
             .chain(places)
             .chain(findings)
@@ -543,6 +586,17 @@ impl Incident {
             + origin.address.len()
             + origin.name.len()
     }
+}
+
+fn response_of(entry: &LogEntry) -> Option<(&Sender, &Record)> {
+    let IncidentEvent::Responded { agent, record } = &entry.event else {
+        return None;
+    };
+    Some((agent, record))
+}
+
+fn response_bytes(record: &Record) -> usize {
+    2 * PART_BYTES + record.text_bytes()
 }
 
 fn is_comment(entry: &LogEntry) -> bool {

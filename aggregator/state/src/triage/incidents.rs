@@ -12,6 +12,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 use tiercel_alert::{Fingerprint, Origin, OriginKey, OriginKind, RowKey, SpreadKey, Text};
 use tiercel_proto::envelope::{AlertId, Generation, Lane, Sequence};
+use tiercel_proto::response::Record;
 
 use super::finding::Finding;
 use super::incident::Novelty;
@@ -85,6 +86,33 @@ impl Incidents {
     pub(crate) fn running(&self, origin: OriginKey, now: UnixMillis) -> Option<&Arc<Incident>> {
         let incident = self.get(*self.latest.get(origin)?)?;
         (now < incident.ends_at).then_some(incident)
+    }
+
+    /// Returns the running incident of an origin, or the one that has just ended.
+    pub(crate) fn latest_of(&self, origin: OriginKey) -> Option<AlertId> {
+        self.latest.get(origin).copied()
+    }
+
+    /// Logs the record of a response, if its agent has a part in the incident and room in its share.
+    pub(crate) fn log_response(
+        &mut self,
+        id: AlertId,
+        agent: &Sender,
+        record: Record,
+        now: UnixMillis,
+    ) {
+        // An expired incident counts against no share, so it must not grow.
+        let is_open_to_agent =
+            |it: &Arc<Incident>| it.lists(agent) && it.status != IncidentStatus::Expired;
+        if !self.get(id).is_some_and(is_open_to_agent) || !self.shares.has_room(agent, LIMITS) {
+            return;
+        }
+
+        let incident = Arc::make_mut(self.by_id.get_mut(id).expect("the incident exists"));
+        incident.log_response(agent, record, &mut self.shares, now);
+        if incident.is_listed() {
+            self.record_change(id);
+        }
     }
 
     pub(crate) fn finding(&self, incident: AlertId, fingerprint: Fingerprint) -> Option<&Finding> {

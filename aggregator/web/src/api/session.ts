@@ -3,15 +3,20 @@ import { signal } from "@preact/signals";
 import { get, isSessionExpired, RequestError, request, revision } from "./client";
 import type { Session } from "./types";
 
-export type Permission =
-  | "silence"
-  | "acknowledge"
-  | "search_activity"
-  | "manage_notifications"
-  | "manage_agents"
-  | "manage_members"
-  | "manage_rules"
-  | "backup";
+/** Each permission with the lowest role that has it. */
+const ROLES = {
+  silence: "analyst",
+  acknowledge: "analyst",
+  search_activity: "analyst",
+  manage_notifications: "analyst",
+  respond: "responder",
+  manage_agents: "admin",
+  manage_members: "admin",
+  manage_rules: "admin",
+  backup: "admin",
+};
+
+export type Permission = keyof typeof ROLES;
 
 /** `undefined` until the aggregator has responded, `null` if nobody is logged in. */
 export const session = signal<Session | null | undefined>(undefined);
@@ -38,10 +43,6 @@ export function may(permission: Permission): boolean {
 /** Returns the tooltip for an action that the user may not perform, or `undefined` if allowed. */
 export function missingPermission(permission: Permission): string | undefined {
   if (may(permission)) return undefined;
-  const role = ["silence", "acknowledge", "search_activity", "manage_notifications"].includes(
-    permission,
-  )
-    ? "analyst"
-    : "admin";
+  const role = ROLES[permission];
   return `Requires the role ${role}. You have the role ${session.value?.role ?? "viewer"}.`;
 }

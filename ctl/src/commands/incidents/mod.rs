@@ -2,6 +2,7 @@
 
 mod activity;
 mod decide;
+mod respond;
 
 use clap::{Args, Subcommand};
 use tiercel_rest::{DecisionAction, Incident, IncidentDetails, Incidents, Queue, QueueRow};
@@ -42,6 +43,10 @@ pub(crate) enum IncidentsCommand {
     },
     /// Add the text of --note to the log of incidents.
     Comment(DecisionArguments),
+    /// Kill, pause or isolate a running process of an incident, or collect evidence about it.
+    Respond(respond::RespondArguments),
+    /// End a pause or an isolation.
+    Undo(respond::UndoArguments),
     /// Print an incident as Markdown, or its alerts as NDJSON.
     Export {
         #[command(flatten)]
@@ -113,6 +118,10 @@ pub(crate) async fn run(
         IncidentsCommand::Export { selection, format } => {
             return export(client, selection, format, output).await;
         }
+        IncidentsCommand::Respond(arguments) => {
+            return respond::respond(client, arguments, output).await;
+        }
+        IncidentsCommand::Undo(arguments) => return respond::undo(client, arguments, output).await,
         IncidentsCommand::Resolve(arguments) => {
             return decide::resolve(client, arguments, output).await;
         }
@@ -300,7 +309,11 @@ async fn show(client: &Client, selection: &Selection, output: &mut Output) -> an
     let mut running = Vec::new();
     if !output.is_data() {
         running = match activity::running(client, &details.incident.id).await {
-            Ok(running) => activity::running_lines(&running),
+            Ok(running) => [
+                activity::running_lines(&running),
+                respond::active_lines(&running),
+            ]
+            .concat(),
             Err(error) => vec![format!("not known: {error:#}")],
         };
     }

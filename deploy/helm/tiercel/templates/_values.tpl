@@ -56,6 +56,7 @@ Kubernetes refuses a privileged container that forbids the escalation of privile
 {{- $context := .Values.agent.securityContext | default dict | deepCopy }}
 {{- include "tiercel.fill" (list $context $defaults.agent.securityContext) }}
 {{- if $context.privileged }}{{ $_ := set $context "allowPrivilegeEscalation" true }}{{ end }}
+{{- if .Values.response.enabled }}{{ $_ := set $context.capabilities "add" (append $context.capabilities.add "KILL" | uniq) }}{{ end }}
 {{- toJson $context }}
 {{- end }}
 
@@ -88,7 +89,7 @@ Kubernetes refuses a privileged container that forbids the escalation of privile
 {{- if or ($falco.gvisor).enabled (eq (toString ($falco.driver).kind) "gvisor") }}
   {{- fail (printf "gVisor is not supported, so its sandboxes would not be monitored. %s" $hint) }}
 {{- else if or ($falco.responseActions).enabled ($falco.falcotalon).enabled }}
-  {{- fail "Falco Talon would be removed. Install it with its own chart, set falcosidekick.config.talon.address, and remove the value here" }}
+  {{- fail "Falco Talon would be removed. Either let the agents kill, pause and isolate (response.enabled, docs/response.md), or keep Talon as a receiver: install it with its own chart and set falcosidekick.config.talon.address. Then remove the value here" }}
 {{- end }}
 {{- end }}
 

@@ -3,6 +3,14 @@
 {{- $agent := list "agent" . }}
 {{- $metadata := include "tiercel.metadata" (prepend $agent $name) }}
 {{- $config := mergeOverwrite (include "tiercel.agentConfig" . | fromYaml) .Values.agent.config }}
+{{- if .Values.response.enabled }}
+  {{- /* A list of the operator replaces the default, but the agents and the aggregators always stay protected. */}}
+  {{- $namespaces := dig "response" "protect" "namespaces" (list "kube-system") $config }}
+  {{- $protect := dict "namespaces" (append $namespaces (include "tiercel.namespace" .) | uniq) }}
+  {{- $config = mergeOverwrite $config (dict "response" (dict "protect" $protect)) }}
+{{- else if $config.response }}
+  {{- fail "agent.config.response needs response.enabled, which gives the agents the privileges for it" }}
+{{- end }}
 {{- $imported := include "tiercel.importedValues" $agent }}
 {{- $grpc := dig "outputs" "grpc" dict $config }}
 {{- $readsPods := dig "containers" "kubernetes_api" "enabled" false $config }}
@@ -122,7 +130,7 @@ spec:
             - {name: tiercel-data, mountPath: /var/lib/tiercel}
             - {name: tiercel-etc, mountPath: /host/etc, readOnly: true}
             - {name: tiercel-run, mountPath: /host/run, readOnly: true}
-            - {name: tiercel-cgroup, mountPath: /sys/fs/cgroup, readOnly: true}
+            - {name: tiercel-cgroup, mountPath: /sys/fs/cgroup, readOnly: {{ not .Values.response.enabled }}}
             - {name: tiercel-bpf, mountPath: /sys/fs/bpf}
             - {name: tiercel-tracing, mountPath: /sys/kernel/tracing, readOnly: true}
             {{- if $imported }}

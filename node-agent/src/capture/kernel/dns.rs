@@ -4,22 +4,20 @@
 //! attached once, whatever the rules need, and cannot be attached again.
 
 use std::collections::BTreeSet;
-use std::fs::{self, File};
-use std::io;
-use std::os::fd::{AsFd as _, AsRawFd as _, FromRawFd as _, OwnedFd, RawFd};
-use std::path::{Path, PathBuf};
+use std::fs::File;
+use std::os::fd::OwnedFd;
 
 use aya::Ebpf;
-use aya::programs::{CgroupSkb, CgroupSockAddr, ProgramError, ProgramFd};
-use aya_obj::generated::{bpf_attach_type, bpf_cmd};
-use nix::errno::Errno;
+use aya::programs::{CgroupSkb, CgroupSockAddr, ProgramError};
+use aya_obj::generated::bpf_attach_type;
 use rustix::thread::{CapabilitySet, capabilities};
 use tiercel_detection::event::kinds;
 
+use super::cgroup_link::create_link;
 use super::loader::find;
 use super::{kernel_support, standby};
 use crate::capture::{BackEnd, Hook, HookState, RequiredSyscalls};
-use crate::host_files::{host_proc, nested_pid_namespace};
+use crate::host_files::cgroup_roots;
 
 /// The programs that note which process directs a socket to port 53.
 const ON_DESTINATIONS: [(&str, bpf_attach_type); 4] = [
@@ -44,7 +42,7 @@ pub(super) fn attach(object: &mut Ebpf, links: &mut Vec<OwnedFd>) -> HookState {
             "DNS is not captured, because the agent was started without the capability NET_ADMIN",
         );
     }
-    let Some(root) = root_cgroup() else {
+    let Some(root) = cgroup_roots().find_map(|directory| File::open(directory).ok()) else {
         return HookState::Unsupported(
             "DNS is not captured, because the agent cannot open the root of cgroup v2 of this node; \
              in a container, mount it at /sys/fs/cgroup",
@@ -78,36 +76,6 @@ fn attach_to(cgroup: &File, object: &mut Ebpf) -> Result<Vec<OwnedFd>, ProgramEr
     Ok(links)
 }
 
-/// Attaches a program beside those that the cgroup has.
-///
-/// aya decides by the version of the kernel whether it creates a link. On a kernel with backports,
-/// such as that of RHEL 8, it would replace the programs of others, and ours would outlive the agent.
-fn create_link(
-    program: &ProgramFd,
-    cgroup: &File,
-    attach_type: bpf_attach_type,
-) -> io::Result<OwnedFd> {
-    // These are the first members of `link_create` in `union bpf_attr`.
-    let attributes: [i32; 3] = [
-        program.as_fd().as_raw_fd(),
-        cgroup.as_raw_fd(),
-        attach_type as i32,
-    ];
-
-    // SAFETY: the kernel reads the given number of bytes, which is the size of `attributes`.
-    let result = unsafe {
-        libc::syscall(
-            libc::SYS_bpf,
-            bpf_cmd::BPF_LINK_CREATE as libc::c_int,
-            &raw const attributes,
-            size_of_val(&attributes),
-        )
-    };
-    let link = RawFd::try_from(Errno::result(result)?).map_err(io::Error::other)?;
-    // SAFETY: the call has returned a new descriptor, which nothing else owns.
-    Ok(unsafe { OwnedFd::from_raw_fd(link) })
-}
-
 /// Returns whether all programs are among the `attached` ones, which are IDs of programs.
 pub(super) fn is_attached(object: &Ebpf, attached: &BTreeSet<u32>) -> bool {
     let mut programs = ON_DESTINATIONS.iter().chain(&ON_PACKETS);
@@ -125,38 +93,4 @@ pub(super) fn hook(state: HookState, calls: &RequiredSyscalls) -> Hook {
             .rules_with(|used| used.contains(kinds::DNS) || used.contains(kinds::DNS_QUERY)),
         state,
     }
-}
-
-/// Opens the cgroup that contains all processes of the node.
-///
-/// In a container, `/sys/fs/cgroup` is often only the cgroup of that container. Programs there
-/// would be attached without an error, and would see no other process.
-fn root_cgroup() -> Option<File> {
-    let init = host_proc().join("1");
-    // Every cgroup but the root of the kernel has a type. A node that is itself a container has
-    // another root, which is the one that its init sees.
-    let is_root = |directory: &PathBuf| !directory.join("cgroup.type").exists();
-    let is_nested = nested_pid_namespace().is_some();
-
-    let of_init = cgroup_mounts(&init).filter(|directory| is_nested || is_root(directory));
-    let own = cgroup_mounts(Path::new("/proc/self")).filter(is_root);
-    of_init
-        .chain(own)
-        .filter(|directory| directory.join("cgroup.controllers").exists())
-        .find_map(|directory| File::open(directory).ok())
-}
-
-/// Returns paths to the mounts of cgroup v2 that a process has, given its directory in /proc.
-fn cgroup_mounts(process: &Path) -> impl Iterator<Item = PathBuf> + use<> {
-    let mounts = fs::read_to_string(process.join("mounts")).unwrap_or_default();
-    let mut directories = Vec::new();
-    for line in mounts.lines() {
-        if let [_, directory, "cgroup2", ..] = Vec::from_iter(line.split(' '))[..] {
-            directories.push(process.join("root").join(directory.trim_start_matches('/')));
-        }
-    }
-
-    // A cgroup further down can be mounted too, which makes a longer path.
-    directories.sort_by_key(|directory| directory.as_os_str().len());
-    directories.into_iter()
 }

@@ -3,6 +3,7 @@
 
 mod bpf_maps;
 mod bpf_objects;
+mod cgroup_link;
 mod cgroups;
 mod dns;
 mod enforcement;
@@ -26,8 +27,10 @@ use aya::maps::{Map, RingBuf};
 use aya::{Btf, Ebpf, EbpfLoader};
 
 pub(crate) use bpf_objects::BpfObjects;
+pub(crate) use cgroup_link::create_link;
 pub use error::OpenError;
 pub use hooks::Attachment;
+pub(crate) use loader::find;
 pub use process_iter::{ProcessIter, ProcessIterError};
 pub use self_protection::SelfProtectionLevel;
 

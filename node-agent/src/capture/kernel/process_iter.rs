@@ -4,10 +4,11 @@ use std::io::Read as _;
 
 use aya::programs::links::LinkError;
 use aya::programs::{Iter, ProgramError};
-use aya::{Ebpf, EbpfError};
+use aya::{Btf, Ebpf, EbpfError, EbpfLoader};
 use tiercel_ebpf::abi::RunningProcess;
 
-use super::loader::{Loader, find};
+use super::loader::{Loader, Reads, find};
+use crate::host_files::nested_pid_namespace;
 
 /// Name of the program in the object file.
 const PROGRAM: &str = "process_iter";
@@ -45,6 +46,16 @@ impl ProcessIter {
         let mut object = loader.load(tiercel_ebpf::PROCESS_ITER)?;
         find::<Iter>(&mut object, PROGRAM)?.load("task", loader.btf)?;
         Ok(Self { object })
+    }
+
+    /// Loads the program for a process that captures no events.
+    pub(crate) fn load_alone() -> Result<Self, ProcessIterError> {
+        let btf = Btf::from_sys_fs().map_err(EbpfError::from)?;
+        let namespace = nested_pid_namespace().unwrap_or(0);
+
+        let mut aya = EbpfLoader::new();
+        aya.override_global("config_node_pid_namespace", &namespace, true);
+        Self::load(&mut Loader::new(aya, &btf, Reads::Portable))
     }
 
     /// Returns the processes that currently run, without kernel threads and zombies.

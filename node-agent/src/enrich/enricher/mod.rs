@@ -67,6 +67,8 @@ pub struct Options {
     /// The parent process of the agent's workers. Their open events are ignored: workers open files
     /// to enrich events, so each such event would cause further ones.
     pub supervisor_pid: Option<u32>,
+    /// The responder. Its events and those of its collectors are ignored, as those of the agent are.
+    pub responder_pid: Option<u32>,
 }
 
 impl Options {
@@ -95,6 +97,7 @@ impl Default for Options {
             further_resolvers: Vec::new(),
             name_service: None,
             supervisor_pid: None,
+            responder_pid: None,
         }
     }
 }
@@ -380,6 +383,12 @@ impl Enricher {
             .supervisor_pid
             .is_some_and(|pid| i64::from(pid) == process.parent_pid);
         if is_worker && matches!(kernel_event.data, KernelEventData::Open(_)) {
+            return None;
+        }
+
+        if let Some(responder) = self.options.responder_pid
+            && [process.pid, process.parent_pid].contains(&responder.into())
+        {
             return None;
         }
 

@@ -45,7 +45,7 @@ struct Rank {
 }
 
 /// Returns the path with the highest [`Rank`], given the content of `/proc/PID/cgroup`.
-pub(super) fn select(text: &str) -> Text {
+pub(crate) fn select(text: &str) -> Text {
     select_within(text, &NAMESPACE_ROOTS, &NESTED_INIT)
 }
 

@@ -4,7 +4,7 @@
 //! Each read that can block is a [`Lookup`].
 
 pub(super) mod accounts;
-mod cgroups;
+pub(super) mod cgroups;
 pub(super) mod resolv_conf;
 pub(super) mod resolve;
 pub(super) mod scan;

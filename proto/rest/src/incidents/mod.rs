@@ -210,6 +210,7 @@ string_enum! {
         Commented = "commented",
         NewFindings = "new_findings",
         Recovered = "recovered",
+        Response = "response",
         Expired = "expired",
     }
 }

@@ -10,8 +10,17 @@ use crate::resources::to_rest;
 pub(super) fn describe(incident: &Incident, principal: &Principal) -> Vec<rest::LogEntry> {
     let entries = incident.log.iter();
     entries
+        .filter(|entry| may_see(entry, principal))
         .map(|entry| describe_entry(entry, incident, principal))
         .collect()
+}
+
+/// A record can be about a pod or a rule outside of a scope, so a user with one sees only own responses.
+fn may_see(entry: &LogEntry, principal: &Principal) -> bool {
+    let IncidentEvent::Responded { record, .. } = &entry.event else {
+        return true;
+    };
+    principal.access.scope.is_empty() || record.author == principal.author.to_string()
 }
 
 fn describe_entry(entry: &LogEntry, incident: &Incident, principal: &Principal) -> rest::LogEntry {
@@ -39,6 +48,10 @@ fn describe_entry(entry: &LogEntry, incident: &Incident, principal: &Principal) 
             described.note = note.to_string();
         }
     }
+    if let IncidentEvent::Responded { record, .. } = &entry.event {
+        described.author = Some(record.requester());
+        described.note.clone_from(&record.note);
+    }
     described
 }
 
@@ -65,6 +78,15 @@ fn describe_event(event: &IncidentEvent, incident: &Incident) -> (LogEntryKind, 
             };
             (LogEntryKind::NewFindings, text)
         }
+        IncidentEvent::Responded { agent, record } => (
+            LogEntryKind::Response,
+            format!(
+                "{}, asked by {}: {}",
+                agent.name,
+                record.requester(),
+                record.describe()
+            ),
+        ),
         IncidentEvent::Recovered => (
             LogEntryKind::Recovered,
             "resolved because the component is healthy again".to_owned(),

@@ -13,6 +13,7 @@ mod log;
 mod markdown;
 mod related;
 mod report;
+mod responses;
 mod running;
 
 use std::cmp::Reverse;
@@ -28,6 +29,7 @@ use tiercel_state::{Classification, Incident, IncidentStatus};
 pub(crate) use self::decisions::{decide, propose_silences};
 use self::markdown::Markdown;
 use self::report::Report;
+pub(crate) use self::responses::{respond, undo};
 use crate::auth::Principal;
 use crate::resources::incidents;
 use crate::server::consistency::Consistency;

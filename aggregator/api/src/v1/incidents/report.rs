@@ -124,6 +124,11 @@ impl Report {
         })
     }
 
+    /// Returns the alerts that name the processes and the hosts of the incident.
+    pub(super) async fn alerts(&self, api: &Api) -> Result<Vec<Alerted>, ApiError> {
+        Ok(self.known_alerts(&self.repetitions(api).await?))
+    }
+
     /// Reads the first alerts of the incident, because the later alerts of a finding can come from
     /// other processes than its first alert. The page is empty if that cannot be so.
     async fn repetitions(&self, api: &Api) -> Result<Page, ApiError> {

@@ -55,7 +55,7 @@ pub(super) async fn find(
     let answers = join_all(
         by_agent
             .iter()
-            .map(|(agent, alerts)| ask(api, agent, alerts)),
+            .map(|(agent, alerts)| ask(api, agent, alerts, None)),
     )
     .await;
     for ((agent, alerts), answer) in by_agent.iter().zip(answers) {
@@ -66,6 +66,9 @@ pub(super) async fn find(
 
         let listed = answer.processes.into_iter().take(PROCESSES_MAX);
         running.hosts_checked += 1;
+        running
+            .response
+            .push(describe_offer(api, agent, answer.response));
         running.total += u64::from(answer.total).max(listed.len() as u64);
         running
             .processes
@@ -80,7 +83,13 @@ pub(super) async fn find(
     Ok(running)
 }
 
-async fn ask(api: &Api, agent: &str, alerts: &[&Alerted]) -> Option<agent_response::Kind> {
+/// Asks one agent. Its answer begins with the PID `first`, or else with the processes of the alerts.
+pub(super) async fn ask(
+    api: &Api,
+    agent: &str,
+    alerts: &[&Alerted],
+    first: Option<u32>,
+) -> Option<agent_response::Kind> {
     // The pods of a workload have one incident, but different fields.
     let mut wanted = v1::ListProcesses::default();
     for Alerted { alert, .. } in alerts {
@@ -89,6 +98,10 @@ async fn ask(api: &Api, agent: &str, alerts: &[&Alerted]) -> Option<agent_respon
             wanted.origins.push(origin);
         }
         wanted.preferred_pids.push(alert.processes[0].pid);
+    }
+
+    if let Some(pid) = first {
+        wanted.preferred_pids = vec![pid];
     }
 
     let request = agent_request::Kind::ListProcesses(wanted);
@@ -111,5 +124,41 @@ fn describe(process: v1::RunningProcess, agent: &str, alerts: &[&Alerted]) -> re
         user: process.user,
         command: process.command_line,
         sockets: process.sockets,
+        id: format!("{}-{}", process.pid, process.started_boot_nanos),
+        targets: process
+            .targets
+            .iter()
+            .map(|it| it.as_str().into())
+            .collect(),
+    }
+}
+
+/// Returns the PID and the start time in the ID of a running process.
+pub(super) fn parse_process_id(id: &str) -> Option<(u32, u64)> {
+    let (pid, started_boot_nanos) = id.split_once('-')?;
+    pid.parse().ok().zip(started_boot_nanos.parse().ok())
+}
+
+fn describe_offer(api: &Api, agent: &str, offer: Option<v1::ResponseOffer>) -> rest::HostResponse {
+    let enabled = offer.is_some();
+    let offer = offer.unwrap_or_default();
+
+    let now_micros = api.view.now().0.saturating_mul(1_000);
+    let active = offer.active.into_iter().map(|active| rest::ActiveAction {
+        id: active.id,
+        action: active.action.as_str().into(),
+        target: active.target,
+        requester: active.requester,
+        expires_at: time_text(
+            now_micros.saturating_add(active.remaining_seconds.saturating_mul(1_000_000)),
+        ),
+    });
+    rest::HostResponse {
+        hostname: agent.to_owned(),
+        enabled,
+        actions: offer.actions.iter().map(|it| it.as_str().into()).collect(),
+        dry_run: Some(offer.dry_run).filter(|it| !it.is_empty()),
+        problem: Some(offer.problem).filter(|it| !it.is_empty()),
+        active: active.collect(),
     }
 }

@@ -10,7 +10,7 @@ import { age, day, visible } from "../../format";
 import { href } from "../../url";
 import "./admin.css";
 
-const ROLES = ["viewer", "analyst", "admin"];
+const ROLES = ["viewer", "analyst", "responder", "admin"];
 
 export function AdminPage() {
   return (

@@ -1,16 +1,30 @@
 /** The processes of an incident's origin that run now. The agents are asked each time. */
-import { useState } from "preact/hooks";
+import type { ComponentChildren } from "preact";
+import { useEffect, useState } from "preact/hooks";
+import { revision } from "../../api/client";
 import { useData } from "../../api/data";
-import type { RunningProcess, RunningProcesses } from "../../api/types";
+import type { ResponseResult, RunningProcess, RunningProcesses } from "../../api/types";
 import { Loaded } from "../../components/states";
 import { clock, count, moment, plural, visible } from "../../format";
+import { HostState, type Intent, ResponseButtons, ResponseDialog } from "./respond";
 
 /** This many processes are shown until the user asks for all. */
 const FIRST_SHOWN = 5;
 
+/** After this time, killed processes have exited, and the record of a response has reached the log. */
+const SETTLED_MS = 1_000;
+
 export function Running({ id, hasSeveralHosts }: { id: string; hasSeveralHosts: boolean }) {
   const data = useData<RunningProcesses>(`/v1/incidents/${id}/processes`);
   const [showsAll, setShowsAll] = useState(false);
+  const [intent, setIntent] = useState<Intent | null>(null);
+  const [result, setResult] = useState<ResponseResult | null>(null);
+
+  useEffect(() => {
+    if (!result) return;
+    const timer = setTimeout(() => revision.value++, SETTLED_MS);
+    return () => clearTimeout(timer);
+  }, [result]);
 
   // An incident about audit events or about Tiercel itself has no processes.
   const { value } = data;
@@ -27,8 +41,21 @@ export function Running({ id, hasSeveralHosts }: { id: string; hasSeveralHosts: 
           Check again
         </button>
       </h2>
+      {result && (
+        <p role="status" class={["applied", "undone"].includes(result.result) ? "" : "bad"}>
+          Result: {visible(result.text)}.
+        </p>
+      )}
+      {intent && (
+        <ResponseDialog
+          incident={id}
+          intent={intent}
+          onDone={setResult}
+          onClose={() => setIntent(null)}
+        />
+      )}
       <Loaded data={data} rows={1}>
-        {({ processes, total, hosts_checked, missing }) => {
+        {({ processes, total, hosts_checked, missing, response }) => {
           const shown = showsAll ? processes : processes.slice(0, FIRST_SHOWN);
           return (
             <>
@@ -43,7 +70,18 @@ export function Running({ id, hasSeveralHosts }: { id: string; hasSeveralHosts: 
                     key={`${process.hostname} ${process.pid}`}
                     process={process}
                     namesHost={hasSeveralHosts}
-                  />
+                  >
+                    {response
+                      .filter(({ hostname }) => hostname === process.hostname)
+                      .map((host) => (
+                        <ResponseButtons
+                          key={host.hostname}
+                          process={process}
+                          host={host}
+                          onChoose={setIntent}
+                        />
+                      ))}
+                  </Line>
                 ))}
               </ul>
               {shown.length < processes.length ? (
@@ -55,6 +93,15 @@ export function Running({ id, hasSeveralHosts }: { id: string; hasSeveralHosts: 
                   <p class="dim">{plural(total - shown.length, "further one")} not listed</p>
                 )
               )}
+              {response.map((host) => (
+                <HostState
+                  key={host.hostname}
+                  incident={id}
+                  host={host}
+                  processes={processes}
+                  onDone={setResult}
+                />
+              ))}
               {missing.map(({ hostname, reason }) => (
                 <p key={hostname} class="quiet">
                   Not known for {visible(hostname)}: {visible(reason)}.
@@ -68,7 +115,14 @@ export function Running({ id, hasSeveralHosts }: { id: string; hasSeveralHosts: 
   );
 }
 
-function Line({ process, namesHost }: { process: RunningProcess; namesHost: boolean }) {
+interface LineProps {
+  process: RunningProcess;
+  namesHost: boolean;
+  /** The buttons. */
+  children: ComponentChildren;
+}
+
+function Line({ process, namesHost, children }: LineProps) {
   const facts = [
     `PID ${process.pid}`,
     namesHost && `on ${process.hostname}`,
@@ -79,6 +133,7 @@ function Line({ process, namesHost }: { process: RunningProcess; namesHost: bool
   return (
     <li>
       <code>{visible(process.command)}</code> {process.alerted && <b class="bad">has alerted</b>}
+      {children}
       <p class="dim">
         {visible(facts.filter(Boolean).join(" · "))}
         {process.sockets.map((socket) => (

@@ -13,28 +13,28 @@ const RUNNING_MAX: usize = 4;
 const TIMEOUT_MAX: Duration = Duration::from_secs(30);
 
 /// Answers requests of the cluster.
-pub trait Responder: std::fmt::Debug + Send + Sync {
+pub trait RequestHandler: std::fmt::Debug + Send + Sync {
     /// Returns the answer, if possible before the deadline. This method may block.
-    fn respond(&self, request: agent_request::Kind, deadline: Instant) -> agent_response::Kind;
+    fn handle(&self, request: agent_request::Kind, deadline: Instant) -> agent_response::Kind;
 }
 
-/// The responder of the agent, which exists only once detection has started. Clones share it.
+/// The handler of requests, which exists only once detection has started. Clones share it.
 #[derive(Debug, Clone)]
-pub(super) struct SharedResponder {
-    pub(super) responder: Arc<OnceLock<Arc<dyn Responder>>>,
+pub(super) struct SharedHandler {
+    pub(super) handler: Arc<OnceLock<Arc<dyn RequestHandler>>>,
     permits: Arc<Semaphore>,
 }
 
-impl Default for SharedResponder {
+impl Default for SharedHandler {
     fn default() -> Self {
         Self {
-            responder: Arc::default(),
+            handler: Arc::default(),
             permits: Arc::new(Semaphore::new(RUNNING_MAX)),
         }
     }
 }
 
-impl SharedResponder {
+impl SharedHandler {
     /// Starts to answer a request. The answer is dropped if the stream has ended meanwhile.
     pub(super) fn start(
         &self,
@@ -56,7 +56,7 @@ impl SharedResponder {
         let Some(kind) = request.kind else {
             return refuse("its version does not know this request");
         };
-        let Some(responder) = self.responder.get().cloned() else {
+        let Some(handler) = self.handler.get().cloned() else {
             return refuse("it is starting");
         };
         let Ok(permit) = Arc::clone(&self.permits).try_acquire_owned() else {
@@ -70,7 +70,7 @@ impl SharedResponder {
         // A weak sender does not keep the stream open.
         let stream = stream.downgrade();
         tokio::task::spawn_blocking(move || {
-            let answer = message(responder.respond(kind, deadline));
+            let answer = message(handler.handle(kind, deadline));
             if let Some(stream) = stream.upgrade() {
                 drop(stream.blocking_send(answer));
             }

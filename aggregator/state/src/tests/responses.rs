@@ -1,0 +1,99 @@
+//! The records of responses go into the log of an incident, within limits, and are no findings.
+
+use tiercel_proto::response::{self, Action, Outcome, Record};
+
+use super::*;
+
+/// Admits a record of an agent about the origin of `about`.
+fn send(state: &mut State, about: &StoredAlert, agent: &str, record: &Record) {
+    let mut alert = v1::OriginFields::default().to_alert(agent);
+    alert.rule = response::RULE.into();
+    alert.source = response::SOURCE.into();
+    for (name, value) in record.fields() {
+        alert.add_field(&name, value);
+    }
+
+    let stored = StoredAlert {
+        origin: about.origin.clone(),
+        body: v1::Alert::from(&alert).encode_to_vec().into(),
+        rule: response::RULE.into(),
+        ..alert_from(agent, "record")
+    };
+    take(state, stored);
+}
+
+fn take(state: &mut State, alert: StoredAlert) {
+    let batch = Batch {
+        numbering: Numbering::Direct,
+        items: vec![Item::Alert(alert)],
+    };
+    state.apply(admit(state.now().plus_ms(20), vec![batch]));
+}
+
+fn record(id: u32, outcome: Outcome) -> Record {
+    Record {
+        outcome,
+        ..Record::new(id.to_string(), Action::Kill)
+    }
+}
+
+fn logged(state: &State) -> Vec<Outcome> {
+    let entries = state.incidents().flat_map(|incident| &incident.log);
+    let outcomes = entries.filter_map(|entry| {
+        let IncidentEvent::Responded { record, .. } = &entry.event else {
+            return None;
+        };
+        Some(record.outcome)
+    });
+    outcomes.collect()
+}
+
+#[test]
+fn record_is_logged_once_and_only_by_an_agent_of_the_incident() {
+    let mut state = State::default();
+    let attack = alert_from("web-1", "miner");
+    take(&mut state, attack.clone());
+    let before = Arc::clone(state.incidents().next().unwrap());
+
+    let by_id = Record {
+        incident: before.id.to_string(),
+        ..record(2, Outcome::Applied)
+    };
+    send(&mut state, &attack, "evil", &record(1, Outcome::Applied));
+    send(&mut state, &attack, "evil", &by_id);
+    assert_eq!(logged(&state), []);
+
+    for outcome in [Outcome::Applied, Outcome::Applied, Outcome::Undone] {
+        send(&mut state, &attack, "web-1", &record(1, outcome));
+    }
+    assert_eq!(logged(&state), [Outcome::Applied, Outcome::Undone]);
+
+    let after = Vec::from_iter(state.incidents());
+    assert_eq!(after.len(), 1);
+    assert_eq!(
+        (after[0].revision, &after[0].rules),
+        (before.revision, &before.rules)
+    );
+    assert_eq!(state.imbalance(), 0);
+}
+
+#[test]
+fn refusals_leave_room_for_an_action_and_are_charged_to_their_agent() {
+    let mut state = State::default();
+    let attack = alert_from("web-1", "miner");
+    take(&mut state, attack.clone());
+
+    for id in 0..1_000 {
+        send(&mut state, &attack, "web-1", &record(id, Outcome::Refused));
+    }
+    send(
+        &mut state,
+        &attack,
+        "web-1",
+        &record(1_000, Outcome::Applied),
+    );
+
+    let logged = logged(&state);
+    assert_eq!((logged.len(), logged.last()), (26, Some(&Outcome::Applied)));
+    assert!(state.incidents.are_shares_right());
+}

@@ -1,0 +1,104 @@
+/** Stopping a real container from the page of its incident. */
+import { existsSync, readFileSync } from "node:fs";
+import type { Browser, Page } from "playwright-core";
+import { afterAll, beforeAll, expect, test } from "vitest";
+import type { AuditLog, Incidents, RunningProcesses } from "../../src/api/types";
+import { checkAccessibility, launch, logIn, openPage, problems } from "./session";
+
+/** The file that lists the processes of the container. */
+const processesFile = `${process.env.TIERCEL_CONTAINER_CGROUP}/cgroup.procs`;
+const isRunning = () => existsSync(processesFile) && readFileSync(processesFile, "utf8") !== "";
+
+let browser: Browser;
+
+beforeAll(async () => {
+  browser = await launch();
+});
+
+afterAll(() => browser?.close());
+
+async function api<T>(page: Page, path: string): Promise<T> {
+  return (await page.request.get(`/api/v1${path}`)).json();
+}
+
+async function openIncident(user: string): Promise<[Page, string]> {
+  const page = await openPage(browser);
+  await logIn(page, user);
+  await page.getByRole("heading", { name: /open incident/ }).waitFor();
+
+  const { incidents } = await api<Incidents>(page, "/incidents?rule=Implant");
+  const id = incidents[0]?.id ?? "";
+  await page.goto(`/incidents/${id}`);
+  return [page, id];
+}
+
+test.each(["viewer", "analyst"])("a %s can do nothing", async (user) => {
+  const [page, id] = await openIncident(user);
+  expect(
+    await page
+      .getByRole("button", { name: /^Kill PID/ })
+      .first()
+      .isDisabled(),
+  ).toBe(true);
+
+  const { processes } = await api<RunningProcesses>(page, `/incidents/${id}/processes`);
+  const hostname = "web-1";
+  const kill = { hostname, process: processes[0]?.id, action: "kill", target: "container" };
+  for (const [path, data] of [
+    [`/incidents/${id}/responses`, { ...kill, reason: "r" }],
+    [`/incidents/${id}/responses/undo`, { hostname, id: "1" }],
+    ["/response/suspension", {}],
+  ] as const) {
+    const headers = { "Sec-Fetch-Site": "same-origin" };
+    const response = await page.request.post(`/api/v1${path}`, { data, headers });
+    expect([response.status(), await response.text()]).toEqual([
+      403,
+      expect.stringContaining("responder"),
+    ]);
+  }
+  expect(isRunning()).toBe(true);
+});
+
+test("a responder isolates a container, undoes that, and kills it", async () => {
+  const [page] = await openIncident("responder");
+  const dialog = page.getByRole("dialog");
+
+  await page
+    .getByRole("button", { name: /^Isolate PID/ })
+    .first()
+    .click();
+  await dialog.getByText(/would isolate container .* That is 2 processes/).waitFor();
+  await dialog.getByText("sleep 600").waitFor();
+  await dialog.getByLabel("Reason").fill("until we know more");
+  await dialog.getByRole("button", { name: "Isolate" }).click();
+
+  await page.getByText("Isolated:").waitFor();
+  await checkAccessibility(page, "response-active");
+  await page.getByRole("button", { name: "Undo" }).click();
+  await page.getByText("Isolated:").waitFor({ state: "detached" });
+
+  await page
+    .getByRole("button", { name: /^Kill PID/ })
+    .first()
+    .click();
+  await dialog.getByLabel("Its container").check();
+  await dialog.getByText(/would kill container/).waitFor();
+  await dialog.getByLabel("Reason").fill("it is an implant");
+  await checkAccessibility(page, "response-dialog");
+  expect(isRunning()).toBe(true);
+  await dialog.getByRole("button", { name: "Kill" }).click();
+
+  await page.getByText("No process of this origin runs").waitFor();
+  expect(isRunning()).toBe(false);
+  await page.getByText(/web-1, asked by responder: killed container/).waitFor();
+  await page.getByText("it is an implant").waitFor();
+  await checkAccessibility(page, "response-done");
+
+  const { entries } = await api<AuditLog>(page, "/audit");
+  expect(entries.slice(0, 3).map(({ action }) => action)).toEqual([
+    "respond with kill",
+    "undo response",
+    "respond with isolate",
+  ]);
+  expect(problems).toEqual([]);
+});

@@ -1,0 +1,127 @@
+# Response with the privileges of the chart: a login is isolated, paused and killed. Then a wrong
+# policy kills on every exec, which only a machine of its own can bear.
+
+capabilities+=(kill)
+mount_host_directories
+
+cat >/guest/rules.yaml <<'END'
+- {rule: Isolate, desc: d, condition: evt.type = execve and proc.args = isolate, output: o, priority: NOTICE}
+- {rule: Pause, desc: d, condition: evt.type = execve and proc.args = pause, output: o, priority: NOTICE}
+- {rule: Kill, desc: d, condition: evt.type = execve and proc.args = kill, output: o, priority: NOTICE}
+END
+configure() { # configure BUDGET POLICIES
+  cat >/guest/agent.yaml <<END
+rules: {builtin: false, files: [/guest/rules.yaml]}
+outputs: {stdout: {enabled: true, format: json}}
+response:
+  {mode: enforce, targets: all, actions: [collect, isolate, pause, kill], duration: 40s,
+   budget: {per_hour: $1}, policies: $2}
+END
+}
+
+# These functions start no program.
+has_record() { [[ $(<"$results.alerts") == *$1* ]]; } # has_record PATTERN
+check_record() { check "the agent records: $1" wait_until 90 has_record "$1"; }
+grows() { # grows FILE
+  local before
+  before=$(<"$1") && pause && pause && pause && [ "$(<"$1")" != "$before" ]
+}
+stays() { pause && pause && ! grows "$1"; }
+is_empty() { [[ $(<"$1/cgroup.events") == *'populated 0'* ]]; }
+
+## A login
+
+# The peer has a network namespace of its own, and writes what it gets to /received.
+unshare --net busybox sleep 9999 &
+peer=$!
+wait_until 30 eval '[ "$(readlink /proc/$peer/ns/net)" != "$(readlink /proc/self/ns/net)" ]'
+busybox ip link add near type veth || abort "the kernel has veth; delete target/kernels to fetch it"
+busybox ip link set veth0 netns "$peer"
+busybox ip address add 10.9.0.1/24 dev near
+busybox ip link set near up
+nsenter --target "$peer" --net sh -c 'busybox ip address add 10.9.0.2/24 dev veth0
+  busybox ip link set veth0 up; busybox sleep 9999 | busybox nc -l -p 1 >/received' &
+
+session=/sys/fs/cgroup/user.slice/session-1.scope
+mkdir -p "$session"
+mkfifo /commands
+touch /received /runs
+exec {commands}<>/commands
+in_login() { echo "$1" >&"$commands"; }
+
+configure 100 '[{rule: Isolate, do: [isolate], target: login, dry_run: false},
+  {rule: Pause, do: [pause], target: login, dry_run: false},
+  {rule: Kill, do: [collect, kill], target: login, dry_run: false}]'
+(exec_agent doctor --config /guest/agent.yaml) 2>&1 | grep response | show
+start_agent
+
+(
+  echo 0 >"$session/cgroup.procs"
+  echo 65534 >/proc/self/loginuid
+  (while pause; do echo x >>/runs; done) &
+  until exec 3<>/dev/tcp/10.9.0.2/1; do pause; done 2>/dev/null
+  (while pause; do echo x >&3; done) &
+  setsid --fork busybox sleep 9999
+  while read -r command; do eval "$command"; done </commands
+) &
+check "the connection works" wait_until 60 grows /received
+
+in_login '/bin/true isolate'
+check_record 'isolated the login'
+check "the connection stops" stays /received
+check "the login runs" grows /runs
+check_record 'no longer isolated: its time is over'
+check "the connection continues" wait_until 90 grows /received
+
+in_login '/bin/true pause'
+check_record 'paused the login'
+check "the login stops" stays /runs
+read -r responder < <(busybox pgrep tiercel-respond)
+kill -STOP "$agent"
+kill -KILL "$responder" "$agent"
+wait "$agent" 2>/dev/null
+check "the pause outlives the responder" stays /runs
+start_agent
+check_record 'no longer paused: the responder was restarted'
+check "the login runs again" grows /runs
+
+in_login '/bin/true kill'
+check_record 'killed the login'
+check "the login is empty" wait_until 30 is_empty "$session"
+check "the peer runs" test -e "/proc/$peer"
+stop_agent
+
+## A wrong policy
+
+rm -r /var/lib/tiercel/response
+cat >/guest/rules.yaml <<'END'
+- rule: Exec
+  desc: Every exec, except for the commands with which this scenario waits for the agent.
+  condition: evt.type in (execve, execveat) and not proc.cmdline startswith "busybox wget"
+  output: Exec %proc.cmdline
+  priority: NOTICE
+END
+configure 2 '[{rule: Exec, do: [kill], dry_run: false}]'
+container=$(container_id a001)
+create_container "$container" "/system.slice/docker-$container.scope" echo started
+cp /usr/bin/sleep /tmp/kubelet
+start_agent
+
+run_container "$container"
+check "runc has started the container" test "$(<"/containers/$container/output")" = started
+check_record 'refused to kill process*a container runtime'
+
+for _ in 1 2; do
+  /tmp/kubelet 60
+  check "a copy of sleep named kubelet is killed" test $? = 137
+done 2>/dev/null
+/tmp/kubelet 5
+check "the budget ends the policy" test $? = 0
+check_record 'Tiercel response budget used up'
+
+stop_agent
+start_agent
+/tmp/kubelet 5
+check "a restart does not refill the budget" test $? = 0
+check_record 'would kill process*kubelet'
+stop_agent

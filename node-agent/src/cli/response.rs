@@ -1,0 +1,54 @@
+//! `response ...`: the actions of this node. These commands need no cluster and no running agent.
+
+use std::io::Write as _;
+use std::path::PathBuf;
+
+use clap::Subcommand;
+use tiercel_agent::config::{DEFAULT_RESPONSE_DIRECTORY, ResponseSection};
+use tiercel_agent::respond;
+use tiercel_cli::escape_controls;
+
+use super::shared::{ConfigArguments, stdout};
+
+#[derive(Debug, Subcommand)]
+pub(super) enum Command {
+    /// List what is paused or isolated
+    List(ConfigArguments),
+    /// End all pauses and isolations
+    Undo {
+        /// Confirms that all are meant
+        #[arg(long, required = true)]
+        all: bool,
+        #[command(flatten)]
+        config: ConfigArguments,
+    },
+    /// Act for the agent that has started this process
+    #[command(name = respond::COMMAND[1], hide = true)]
+    Serve,
+}
+
+pub(super) fn run(command: &Command) -> anyhow::Result<bool> {
+    let lines = match command {
+        Command::List(config) => respond::list(&directory(config)?)?,
+        Command::Undo { config, .. } => {
+            vec![format!(
+                "actions undone: {}",
+                respond::undo_all(&directory(config)?)?
+            )]
+        }
+        Command::Serve => return respond::serve().map(|()| true),
+    };
+
+    for line in lines {
+        writeln!(stdout(), "{}", escape_controls(&line))?;
+    }
+    Ok(true)
+}
+
+/// The section may have been removed or broken since an action was taken.
+fn directory(config: &ConfigArguments) -> anyhow::Result<PathBuf> {
+    Ok(match config.load()?.response {
+        ResponseSection::On(response) => response.settings.directory,
+        ResponseSection::Off | ResponseSection::Invalid(_) => DEFAULT_RESPONSE_DIRECTORY.into(),
+    })
+}

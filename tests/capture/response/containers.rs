@@ -1,0 +1,414 @@
+//! Actions on containers of Docker.
+
+use std::time::Duration;
+
+use super::*;
+use crate::containers::engine::Engine;
+use crate::containers::image::{self, IMAGE};
+
+/// Writes a line to the standard output ten times a second.
+const TICKS: &str = "while sleep 0.1; do echo; done";
+
+struct Docker {
+    engine: Engine,
+    names: Vec<String>,
+}
+
+impl Docker {
+    fn start(test: &str, scratch: &Scratch) -> Option<Self> {
+        if !Path::new("/usr/sbin/dockerd").exists() {
+            skip(test, "dockerd is not installed");
+            return None;
+        }
+
+        // Containers detach from their engine. As a subreaper, this test keeps them in its process tree.
+        nix::sys::prctl::set_child_subreaper(true).unwrap();
+        let engine = Engine::docker(scratch).unwrap();
+        if let Err(why) = engine.prepare(&image::layer(scratch)) {
+            skip(test, &format!("Docker cannot run a container here: {why}"));
+            return None;
+        }
+        Some(Self {
+            engine,
+            names: Vec::new(),
+        })
+    }
+
+    /// Starts a container, and returns the PID of its first process. That is 0 if it has ended.
+    fn run(&mut self, name: &str, script: &str) -> u32 {
+        self.names.push(name.to_owned());
+        let options = [
+            "run",
+            "-d",
+            "--stop-timeout=0",
+            "--network=none",
+            "--name",
+            name,
+        ];
+        self.engine
+            .run(&[&options[..], &[IMAGE, "/bin/sh", "-c", script]].concat())
+            .unwrap();
+        self.inspect(name, "Pid").parse().unwrap()
+    }
+
+    fn inspect(&self, name: &str, key: &str) -> String {
+        let format = format!("--format={{{{.State.{key}}}}}");
+        self.engine.run(&["inspect", &format, name]).unwrap()
+    }
+
+    fn configure(&self, config: &mut Value) {
+        config["capture"]["scope"] = Scope::ProcessTree.section();
+        config["containers"] = self.engine.section();
+        config["containers"]["metadata_timeout"] = "8s".into();
+    }
+}
+
+impl Drop for Docker {
+    fn drop(&mut self) {
+        for name in &self.names {
+            drop(self.engine.run(&["rm", "--force", name]));
+        }
+    }
+}
+
+/// A file in a container that grows while something works.
+struct Pulse(String);
+
+impl Pulse {
+    fn of(pid: u32, name: &str) -> Self {
+        Self(format!("/proc/{pid}/root/tmp/{name}"))
+    }
+
+    fn count(&self) -> u64 {
+        fs::metadata(&self.0).map_or(0, |it| it.len())
+    }
+
+    #[track_caller]
+    fn wait_for_ticks(&self, ticks: u64) {
+        let wanted = self.count() + ticks;
+        wait_for(&self.0, LIMIT, || (self.count() >= wanted).then_some(())).unwrap();
+    }
+
+    /// Asserts that this file stays as it is while another one grows.
+    #[track_caller]
+    fn assert_stopped_beside(&self, other: &Self) {
+        other.wait_for_ticks(3);
+        let count = self.count();
+        other.wait_for_ticks(8);
+        assert_eq!(self.count(), count, "{}", self.0);
+    }
+}
+
+/// Connects two containers, which get the addresses 10.9.0.1, and 10.9.0.2 with 10.9.1.2.
+fn connect(client: u32, server: u32) {
+    let script = format!(
+        "nsenter -t {client} -n sh -ec 'ip link add near type veth peer far netns {server}
+           ip address add 10.9.0.1/16 dev near; ip link set near up'
+         nsenter -t {server} -n sh -ec 'ip address add 10.9.0.2/16 dev far; ip address add 10.9.1.2/16 dev far
+           ip link set far up'"
+    );
+    assert_eq!(output_of("sh", &["-ec", &script]), "");
+}
+
+#[test]
+fn container_is_isolated_paused_and_killed_and_its_neighbour_runs() {
+    const TEST: &str = "response-docker";
+    let Some(fleet) = Fleet::start(TEST, 1) else {
+        return;
+    };
+    let Some(mut docker) = Docker::start(TEST, &fleet.scratch) else {
+        return;
+    };
+    let changes = json!({ "targets": "containers", "duration": "12s", "isolate": { "allow": ["10.9.1.0/24"] } });
+    let mut web = fleet.node_with("web", 0, Scope::ProcessTree, |config| {
+        docker.configure(config);
+        config["response"] = permitting_all(&fleet.scratch, changes);
+    });
+
+    // The shop has three open connections, and a file that shows whether it runs at all.
+    let listen =
+        |port: u16, name: &str| format!("sleep 999 | busybox nc -l -p {port} >/tmp/{name} &");
+    let send = |to: &str| format!("until {TICKS} | busybox nc {to}; do sleep 0.1; done &");
+    let peer = format!(
+        "{} {} {TICKS} >/tmp/runs",
+        listen(1, "denied"),
+        listen(2, "allowed")
+    );
+    let peer = docker.run("peer", &peer);
+    let streams = [
+        listen(3, "loopback"),
+        send("10.9.0.2 1"),
+        send("10.9.1.2 2"),
+        send("127.0.0.1 3"),
+    ];
+    let shop = format!(
+        "{} {TICKS} >/tmp/runs & /bin/true alarm; exec sleep 300",
+        streams.concat()
+    );
+    let shop = docker.run("shop", &shop);
+    connect(shop, peer);
+
+    let [denied, allowed, neighbour] =
+        ["denied", "allowed", "runs"].map(|name| Pulse::of(peer, name));
+    let [loopback, runs] = ["loopback", "runs"].map(|name| Pulse::of(shop, name));
+    denied.wait_for_ticks(2);
+
+    let incident = fleet.incident_of("web");
+    let path = format!("/api/v1/incidents/{incident}/responses");
+    let respond = |action: &str| {
+        let process = running_process(&fleet, &incident, "sleep 300");
+        let result = fleet
+            .cluster
+            .post(0, &path, &request(&process, action, "container"))
+            .unwrap();
+        assert_eq!(result["result"], "applied", "{result}");
+    };
+    let restart = |agent: &mut Agent| {
+        agent.kill().unwrap();
+        agent.restart().unwrap();
+    };
+
+    // An isolation ends with an undo, with its time, and with the responder.
+    respond("isolate");
+    denied.assert_stopped_beside(&allowed);
+    loopback.wait_for_ticks(2);
+    let shown = fleet.ctl(&["incidents", "show", &incident]);
+    let id = shown
+        .split("(ID ")
+        .nth(1)
+        .and_then(|rest| rest.split(')').next())
+        .expect(&shown);
+    assert_eq!(
+        fleet.ctl(&["incidents", "undo", &incident, id]),
+        "container shop is no longer isolated\n"
+    );
+    denied.wait_for_ticks(2);
+
+    respond("isolate");
+    denied.assert_stopped_beside(&allowed);
+    wait_for_record(&web.agent, "isolate", "expired", "container shop");
+    denied.wait_for_ticks(2);
+
+    respond("isolate");
+    denied.assert_stopped_beside(&allowed);
+    kill_responder(&web.agent);
+    wait_for_record(&web.agent, "isolate", "undone", "the responder has ended");
+    denied.wait_for_ticks(2);
+    restart(&mut web.agent);
+
+    // A pause ends with its time, with a command on the node, and at the next start.
+    respond("pause");
+    runs.assert_stopped_beside(&neighbour);
+    wait_for_record(&web.agent, "pause", "expired", "container shop");
+    runs.wait_for_ticks(2);
+
+    respond("pause");
+    assert!(
+        run_agent(&web.agent, &["response", "list"]).starts_with("pause    container shop, by ada")
+    );
+    assert_eq!(
+        run_agent(&web.agent, &["response", "undo", "--all"]),
+        "actions undone: 1\n"
+    );
+    runs.wait_for_ticks(2);
+
+    respond("pause");
+    web.agent.daemon().pause().unwrap();
+    kill_responder(&web.agent);
+    web.agent.kill().unwrap();
+    runs.assert_stopped_beside(&neighbour);
+    web.agent.restart().unwrap();
+    wait_for_record(&web.agent, "pause", "undone", "the responder was restarted");
+    runs.wait_for_ticks(2);
+
+    // A frozen container can be killed.
+    respond("pause");
+    respond("kill");
+    wait_for_end(shop);
+    neighbour.wait_for_ticks(2);
+
+    let log = || {
+        let shown = fleet.ctl(&["incidents", "show", &incident]);
+        shown
+            .contains("web, asked by ada: killed container shop")
+            .then_some(shown)
+    };
+    let log = wait_for("the record in the log", LIMIT, log).unwrap();
+    assert_eq!(
+        log.matches("isolated container shop: for 12s").count(),
+        3,
+        "{log}"
+    );
+    assert_eq!(
+        log.matches("container shop is no longer isolated").count(),
+        3,
+        "{log}"
+    );
+}
+
+/// Starts Docker, and an agent with these rules and policies.
+fn start_with_policies(
+    test: &str,
+    condition: &str,
+    changes: Value,
+) -> Option<(Host, Docker, Scratch)> {
+    if let Some(why) = missing_kernel_support() {
+        skip(test, &why);
+        return None;
+    }
+    let scratch = Scratch::new(&format!("{test}-engine")).unwrap();
+    let docker = Docker::start(test, &scratch)?;
+    let rule = format!(
+        "- {{rule: Alarm, desc: d, condition: '{condition}', output: o %proc.cmdline, priority: WARNING}}"
+    );
+    let host = Host::start(test, |config| {
+        docker.configure(config);
+        config["rules"]["files"] = json!([scratch.write("rules.yaml", &rule).unwrap()]);
+        config["response"] = permitting_all(&scratch, changes);
+    })?;
+    Some((host, docker, scratch))
+}
+
+const ALARM: &str = "evt.type = execve and proc.args = alarm";
+
+#[test]
+fn container_that_forks_and_exits_in_a_loop_is_emptied() {
+    let policies =
+        json!([{ "rule": "Alarm", "do": ["kill"], "target": "container", "dry_run": false }]);
+    let Some((host, mut docker, _scratch)) =
+        start_with_policies("response-loop", ALARM, json!({ "policies": policies }))
+    else {
+        return;
+    };
+
+    // Each process of the loop starts the next and exits, at most 200,000 times.
+    let neighbour = docker.run("blog", "exec sleep 200");
+    let script = "hop() { [ $1 = 0 ] || { sh -c \"$HOP; hop $(($1 - 1))\" & }; }";
+    docker.run(
+        "shop",
+        &format!(
+            "export HOP='{script}'; {script}; hop 200000; sleep 0.5; /bin/true alarm; sleep 200"
+        ),
+    );
+
+    wait_for_record(&host.agent, "kill", "applied", "container shop");
+    wait_for("the end", LIMIT, || {
+        (docker.inspect("shop", "Status") == "exited").then_some(())
+    })
+    .unwrap();
+    assert_eq!(docker.inspect("shop", "ExitCode"), "137");
+    assert!(is_running(neighbour));
+}
+
+#[test]
+fn nothing_is_killed_without_metadata() {
+    let policy = json!({
+        "rule": "Alarm",
+        "when": "not container.image.repository = localhost/shop/web",
+        "do": ["kill"],
+        "target": "container",
+        "dry_run": false,
+    });
+    let Some((mut host, mut docker, _scratch)) =
+        start_with_policies("response-metadata", ALARM, json!({ "policies": [policy] }))
+    else {
+        return;
+    };
+    let script = "until [ -e /tmp/go ]; do sleep 0.1; done; /bin/true alarm; exec sleep 200";
+    let [excepted, unknown] = ["excepted", "unknown"].map(|name| docker.run(name, script));
+    let go = |pid: u32| fs::write(format!("/proc/{pid}/root/tmp/go"), "").unwrap();
+
+    go(excepted);
+    wait_for("the alert", LIMIT, || {
+        host.agent
+            .alerts()
+            .into_iter()
+            .find(|it| it["rule"] == "Alarm")
+    })
+    .unwrap();
+
+    // The next agent finds a runtime that accepts connections and never answers.
+    host.agent.terminate().unwrap();
+    docker.engine.daemon.pause().unwrap();
+    host.agent.restart().unwrap();
+    go(unknown);
+    let waited = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| {
+        wait_for_record(
+            &host.agent,
+            "kill",
+            "refused",
+            "the metadata of the container is missing",
+        )
+    }));
+    docker.engine.daemon.resume().unwrap();
+
+    assert!(waited.is_ok());
+    assert_eq!(records(&host.agent).len(), 1);
+    assert!(is_running(excepted) && is_running(unknown));
+}
+
+#[test]
+fn policy_that_kills_on_every_exec_spares_the_runtime_and_ends_with_the_budget() {
+    // This test itself must still be able to call `docker`.
+    let every_exec =
+        "evt.type in (execve, execveat) and proc.name != docker and proc.name != tiercel-agent";
+    let changes = json!({
+        "policies": [{ "rule": "Alarm", "do": ["kill"], "dry_run": false }],
+        "budget": { "per_hour": 3 },
+    });
+    let Some((mut host, mut docker, scratch)) =
+        start_with_policies("response-wrong", every_exec, changes)
+    else {
+        return;
+    };
+    let kubelet = scratch.join("kubelet");
+    fs::copy("/bin/sleep", &kubelet).unwrap();
+    let start = |host: &mut Host| {
+        host.children
+            .push(Command::new(&kubelet).arg("100").spawn().unwrap());
+        host.children.last().unwrap().id()
+    };
+
+    // The runtime has done its work: the container was started, and only its command was killed.
+    docker.run("shop", "while :; do read x </dev/zero; done");
+    wait_for_record(&host.agent, "kill", "applied", "(sh -c while");
+    wait_for_record(&host.agent, "kill", "refused", "a container runtime");
+    wait_for("the end", LIMIT, || {
+        (docker.inspect("shop", "ExitCode") == "137").then_some(())
+    })
+    .unwrap();
+
+    for _ in 0..2 {
+        wait_for_end(start(&mut host));
+    }
+    let spared = start(&mut host);
+    wait_for_record(
+        &host.agent,
+        "kill",
+        "would_apply",
+        &format!("process {spared} "),
+    );
+
+    host.agent.terminate().unwrap();
+    host.agent.restart().unwrap();
+    let after_restart = start(&mut host);
+    let record = wait_for_record(
+        &host.agent,
+        "kill",
+        "would_apply",
+        &format!("process {after_restart} "),
+    );
+    assert_eq!(
+        record["response.detail"],
+        "the node has used up its budget of 3 actions per hour"
+    );
+
+    std::thread::sleep(Duration::from_millis(100));
+    assert!(is_running(spared) && is_running(after_restart));
+    let critical = host
+        .agent
+        .alerts()
+        .into_iter()
+        .filter(|it| it["rule"] == "Tiercel response budget used up");
+    assert_eq!(critical.count(), 1);
+}

@@ -1,0 +1,443 @@
+//! An aggregator with a valid certificate that sends whatever it likes. Only the node decides.
+
+use std::net::TcpListener;
+use std::sync::Arc;
+
+use bytes::{Buf as _, BufMut as _, Bytes, BytesMut};
+use prost::Message as _;
+use rustls::pki_types::pem::PemObject as _;
+use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use tiercel_proto::v1::{self, agent_request, agent_response, forward_request, forward_response};
+use tiercel_tests::harness::Pki;
+use tiercel_tls::Role;
+use tokio::runtime::Runtime;
+
+use super::*;
+
+/// The bytes before each message of gRPC: a flag and the length.
+const PREFIX_BYTES: usize = 5;
+
+/// The aggregator's end of the stream of one agent.
+struct Aggregator {
+    requests: h2::SendStream<Bytes>,
+    responses: h2::RecvStream,
+    received: BytesMut,
+    runtime: Runtime,
+}
+
+impl Aggregator {
+    fn accept(listener: TcpListener, pki: &Pki) -> Self {
+        let files = pki.issue(Role::Aggregator, "evil").unwrap();
+        let chain = CertificateDer::pem_file_iter(&files.certificate).unwrap();
+        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let mut tls = rustls::ServerConfig::builder_with_provider(provider)
+            .with_safe_default_protocol_versions()
+            .unwrap()
+            .with_no_client_auth()
+            .with_single_cert(
+                chain.flatten().collect(),
+                PrivateKeyDer::from_pem_file(&files.key).unwrap(),
+            )
+            .unwrap();
+        tls.alpn_protocols = vec![b"h2".to_vec()];
+
+        let runtime = tokio::runtime::Builder::new_multi_thread()
+            .worker_threads(1)
+            .enable_all()
+            .build()
+            .unwrap();
+        let (requests, responses) = runtime.block_on(async {
+            listener.set_nonblocking(true).unwrap();
+            let listener = tokio::net::TcpListener::from_std(listener).unwrap();
+            let acceptor = tokio_rustls::TlsAcceptor::from(Arc::new(tls));
+
+            // The agent may have given up its first connections.
+            loop {
+                let (socket, _) = listener.accept().await.unwrap();
+                let Ok(socket) = acceptor.accept(socket).await else {
+                    continue;
+                };
+                let Ok(mut connection) = h2::server::handshake(socket).await else {
+                    continue;
+                };
+                let Some(Ok((request, mut respond))) = connection.accept().await else {
+                    continue;
+                };
+                tokio::spawn(async move { while let Some(Ok(_)) = connection.accept().await {} });
+
+                let head = http::Response::builder().header("content-type", "application/grpc");
+                let is_end = false;
+                break (
+                    respond
+                        .send_response(head.body(()).unwrap(), is_end)
+                        .unwrap(),
+                    request.into_body(),
+                );
+            }
+        });
+        Self {
+            requests,
+            responses,
+            received: BytesMut::new(),
+            runtime,
+        }
+    }
+
+    fn ask(&mut self, kind: agent_request::Kind) -> agent_response::Kind {
+        let request = v1::AgentRequest {
+            id: 1,
+            timeout_millis: 30_000,
+            kind: Some(kind),
+        };
+        let message = v1::ForwardResponse {
+            kind: Some(forward_response::Kind::Request(request)),
+        };
+        let mut frame = BytesMut::from(&[0][..]);
+        frame.put_u32(message.encoded_len().try_into().unwrap());
+        message.encode(&mut frame).unwrap();
+        self.requests.send_data(frame.freeze(), false).unwrap();
+
+        loop {
+            if let Some(forward_request::Kind::Response(response)) = self.receive().kind {
+                return response.kind.unwrap();
+            }
+        }
+    }
+
+    fn receive(&mut self) -> v1::ForwardRequest {
+        loop {
+            let length = self
+                .received
+                .get(1..PREFIX_BYTES)
+                .map(|mut it| it.get_u32() as usize);
+            if let Some(length) = length.filter(|it| self.received.len() >= PREFIX_BYTES + it) {
+                let frame = self.received.split_to(PREFIX_BYTES + length);
+                return v1::ForwardRequest::decode(&frame[PREFIX_BYTES..]).unwrap();
+            }
+            let data = self
+                .runtime
+                .block_on(self.responses.data())
+                .unwrap()
+                .unwrap();
+            self.responses
+                .flow_control()
+                .release_capacity(data.len())
+                .unwrap();
+            self.received.extend_from_slice(&data);
+        }
+    }
+
+    /// Returns a request that the node would carry out if it permitted everything.
+    fn request_for(&mut self, pid: u32, origin: &Value, action: &str) -> v1::Respond {
+        let fields = serde_json::from_value(origin.clone()).unwrap();
+        let wanted = v1::ListProcesses {
+            origins: vec![v1::OriginFields { fields }],
+            preferred_pids: vec![pid],
+        };
+        let find = || {
+            let agent_response::Kind::RunningProcesses(running) =
+                self.ask(agent_request::Kind::ListProcesses(wanted.clone()))
+            else {
+                return None;
+            };
+            let process = running
+                .processes
+                .into_iter()
+                .find(|it| it.pid == pid && it.command_line.contains("sleep"))?;
+            Some((process, running.response.unwrap_or_default()))
+        };
+        let (process, offer) = wait_for("the process", LIMIT, find).unwrap();
+
+        v1::Respond {
+            id: rand::random::<u64>().to_string(),
+            ticket: offer.ticket,
+            action: action.to_owned(),
+            target: if action == "collect" {
+                "process"
+            } else {
+                "container"
+            }
+            .to_owned(),
+            pid,
+            started_boot_nanos: process.started_boot_nanos,
+            requester: Some(v1::Requester {
+                author: "mallory".to_owned(),
+                ..Default::default()
+            }),
+            is_preview: false,
+        }
+    }
+
+    /// Returns the result and its text.
+    fn respond(&mut self, request: v1::Respond) -> String {
+        match self.ask(agent_request::Kind::Respond(request)) {
+            agent_response::Kind::ResponseResult(it) => format!("{}: {}", it.result, it.text),
+            other @ (agent_response::Kind::Error(_)
+            | agent_response::Kind::JournalMatches(_)
+            | agent_response::Kind::RunningProcesses(_)
+            | agent_response::Kind::Suspension(_)) => format!("{other:?}"),
+        }
+    }
+}
+
+/// An agent of that aggregator, with a suspect in a cgroup that is named like a container.
+struct Victim {
+    aggregator: Aggregator,
+    suspect: u32,
+    origin: Value,
+    cgroup: std::path::PathBuf,
+    host: Host,
+}
+
+impl Victim {
+    fn start(test: &str, changes: &Value) -> Option<Self> {
+        let certificates = Scratch::new(&format!("{test}-pki")).unwrap();
+        let pki = Pki::create(certificates.path()).unwrap();
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let mut host = Host::start(test, |config| {
+            let files = pki.issue(Role::Agent, "web-1").unwrap();
+            config["uplink"] = json!({
+                "aggregators": [listener.local_addr().unwrap()],
+                "server_name": "localhost",
+                "tls": { "ca_file": files.ca, "cert_file": files.certificate, "key_file": files.key },
+                "spool": { "directory": Path::new(config["response"]["directory"].as_str().unwrap()).with_file_name("spool") },
+            });
+            config["containers"] = json!({ "metadata_timeout": "0s" });
+            config["response"]
+                .as_object_mut()
+                .unwrap()
+                .extend(changes.as_object().unwrap().clone());
+        })?;
+        let aggregator = Aggregator::accept(listener, &pki);
+
+        let Scope::Cgroup { directory, .. } = &host.scope else {
+            skip(test, "no cgroup can be created");
+            return None;
+        };
+        let cgroup = directory.join(format!(
+            "docker-{:064x}.scope",
+            rand::random::<u128>() | 1 << 127
+        ));
+        fs::create_dir(&cgroup).unwrap();
+        let suspect = host.spawn(&format!(
+            "echo $$ >{}/cgroup.procs; exec unshare --mount perl -e 'sleep 100' alarm",
+            cgroup.display()
+        ));
+        let origin = origin_of_alarm(&host, 0);
+        Some(Self {
+            aggregator,
+            suspect,
+            origin,
+            cgroup,
+            host,
+        })
+    }
+
+    fn request(&mut self, action: &str) -> v1::Respond {
+        self.aggregator
+            .request_for(self.suspect, &self.origin, action)
+    }
+
+    #[track_caller]
+    fn assert_untouched(&self) {
+        assert!(is_running(self.suspect));
+        assert_eq!(
+            fs::read_to_string(self.cgroup.join("cgroup.freeze")).unwrap(),
+            "0\n"
+        );
+        assert!(!self.host.scratch.join("response/evidence").exists());
+        assert!(
+            run_agent(&self.host.agent, &["response", "list"]).starts_with("nothing is paused")
+        );
+    }
+}
+
+impl Drop for Victim {
+    fn drop(&mut self) {
+        drop(fs::write(self.cgroup.join("cgroup.kill"), "1"));
+        drop(wait_for("the empty cgroup", LIMIT, || {
+            fs::remove_dir(&self.cgroup).ok()
+        }));
+    }
+}
+
+/// Returns the fields of the origin of an alarm.
+fn origin_of_alarm(host: &Host, index: usize) -> Value {
+    let alarm = || {
+        host.agent
+            .alerts()
+            .into_iter()
+            .filter(|it| it["rule"] == "Alarm")
+            .nth(index)
+    };
+    let mut fields = wait_for("the alert", LIMIT, alarm).unwrap()["output_fields"].take();
+    let has_kind = fields["origin.kind"].is_string() && fields["origin.kind"] != "container";
+    let names: &[&str] = if has_kind {
+        &[
+            "origin.address",
+            "origin.kind",
+            "origin.name",
+            "origin.user",
+        ]
+    } else {
+        &["container.id"]
+    };
+    let fields = fields.as_object_mut().unwrap();
+    fields.retain(|name, value| names.contains(&name.as_str()) && value.is_string());
+    json!(fields)
+}
+
+#[test]
+fn each_switch_keeps_each_action_from_its_target() {
+    for (number, (changes, expected)) in [
+        (
+            json!({ "mode": "dry_run" }),
+            ("would_apply", "`response.mode` of the node is `dry_run`"),
+        ),
+        (
+            json!({ "actions": [] }),
+            ("refused", "`response.actions` of the node lacks"),
+        ),
+        (
+            json!({ "manual": [] }),
+            ("refused", "`response.manual` of the node lacks"),
+        ),
+        (
+            json!({ "protect": { "images": ["db"] } }),
+            ("refused", "it may be protected"),
+        ),
+        (
+            json!({ "mode": "off" }),
+            ("Error", "response is off on this node"),
+        ),
+    ]
+    .into_iter()
+    .enumerate()
+    {
+        let Some(mut victim) = Victim::start(&format!("response-switch{number}"), &changes) else {
+            return;
+        };
+        let (result, reason) = expected;
+        for action in ALL_ACTIONS {
+            let request = victim.request(action);
+            let answer = victim.aggregator.respond(request);
+            assert!(
+                answer.starts_with(result) && answer.contains(reason),
+                "{changes}: {answer}"
+            );
+            if result != "Error" {
+                wait_for_record(&victim.host.agent, action, result, reason);
+            }
+        }
+        victim.assert_untouched();
+    }
+}
+
+#[test]
+fn stale_repeated_and_misdirected_requests_are_refused_and_recorded() {
+    let changes = json!({ "budget": { "per_hour": 2 } });
+    let Some(mut victim) = Victim::start("response-forged", &changes) else {
+        return;
+    };
+    let check = |victim: &mut Victim, request: v1::Respond, result: &str, reason: &str| {
+        let action = request.action.clone();
+        let answer = victim.aggregator.respond(request);
+        assert!(
+            answer.starts_with(result) && answer.contains(reason),
+            "{answer}"
+        );
+        wait_for_record(&victim.host.agent, &action, result, reason);
+    };
+    let with_ticket = |victim: &mut Victim, change: fn(&mut v1::Ticket)| {
+        let mut request = victim.request("kill");
+        change(request.ticket.as_mut().unwrap());
+        request
+    };
+
+    let expired = with_ticket(&mut victim, |it| {
+        it.issued_boot_nanos = it.issued_boot_nanos.saturating_sub(61_000_000_000)
+    });
+    check(&mut victim, expired, "refused", "the request has expired");
+    let from_the_future = with_ticket(&mut victim, |it| it.issued_boot_nanos = u64::MAX);
+    check(
+        &mut victim,
+        from_the_future,
+        "refused",
+        "the request has expired",
+    );
+    let misdirected = with_ticket(&mut victim, |it| it.run ^= 1);
+    check(&mut victim, misdirected, "refused", "for another node");
+
+    // The bystander has another origin, which has not alerted. The agent does not even see init.
+    let bystander = victim
+        .host
+        .spawn("echo 65534 >/proc/self/loginuid; echo $$ >bystander.pid; exec sleep 100");
+    victim.host.pid_in("bystander.pid");
+    let stat = fs::read_to_string(format!("/proc/{bystander}/sessionid")).unwrap();
+    let login = json!({ "origin.kind": "login", "origin.user": "nobody", "origin.name": format!("session {stat}") });
+    let innocent = v1::Respond {
+        target: "process".to_owned(),
+        ..victim.aggregator.request_for(bystander, &login, "kill")
+    };
+    check(
+        &mut victim,
+        innocent.clone(),
+        "refused",
+        "has raised no alert on this node",
+    );
+    check(
+        &mut victim,
+        v1::Respond {
+            pid: 1,
+            started_boot_nanos: 0,
+            ..innocent
+        },
+        "gone",
+        "process 1",
+    );
+    assert!(is_running(bystander));
+    victim.assert_untouched();
+
+    // The ID of a request is no path, and a repetition is not carried out.
+    let collect = v1::Respond {
+        id: "../../../escaped".to_owned(),
+        ..victim.request("collect")
+    };
+    check(
+        &mut victim,
+        collect.clone(),
+        "applied",
+        "/response/evidence/1",
+    );
+    check(
+        &mut victim,
+        collect,
+        "refused",
+        "already handled this request",
+    );
+
+    // Neither an undo nor a suspension refills the budget.
+    for _ in 0..2 {
+        let pause = victim.request("pause");
+        check(&mut victim, pause, "applied", "for 15m");
+        for is_suspended in [true, false] {
+            victim
+                .aggregator
+                .ask(agent_request::Kind::SuspendResponse(v1::SuspendResponse {
+                    is_suspended,
+                }));
+            assert_eq!(
+                fs::read_to_string(victim.cgroup.join("cgroup.freeze")).unwrap(),
+                "0\n"
+            );
+        }
+    }
+    let kill = victim.request("kill");
+    check(
+        &mut victim,
+        kill,
+        "would_apply",
+        "used up its budget of 2 actions",
+    );
+    assert!(is_running(victim.suspect));
+}
