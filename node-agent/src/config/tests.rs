@@ -412,3 +412,57 @@ containers:
         ),
     ]);
 }
+
+#[test]
+fn mistake_in_the_section_response_has_its_line_and_leaves_the_rest_valid() {
+    let response = |text: &str| {
+        let text = format!("node: {{name: web-1}}\nresponse:\n  {text}\n");
+        Config::parse("agent.yaml", &text, [], "host")
+            .unwrap()
+            .response
+    };
+    assert_eq!(response("mode: off"), ResponseSection::Off);
+    assert!(matches!(response("{}"), ResponseSection::On(it) if !it.settings.is_enforced));
+
+    for (text, expected) in [
+        ("mode: enforced", "enforce"),
+        ("action: [kill]", "actions"),
+        ("[kill]", "expected"),
+        ("duration: 25h", "found"),
+        ("budget: {per_hour: 0}", "expected 1 to 1000"),
+        (
+            "isolate: {allow: [dns]}",
+            "expected an address or a network",
+        ),
+        (
+            "protect: {executables: [nginx]}",
+            "expected an absolute path",
+        ),
+        ("policies: [{do: [kill]}]", "either `rule` or `tag`"),
+        ("policies: [{rule: a}]", "expected `do`"),
+        (
+            "policies: [{rule: a, do: [pause]}]",
+            "needs `target: container`",
+        ),
+        (
+            "policies: [{rule: a, do: [kill], when: fd.name = /a}]",
+            "cannot test `fd.name`",
+        ),
+        (
+            "policies: [{rule: a, do: [kill], when: not proc.env contains A}]",
+            "cannot test `proc.env`",
+        ),
+        (
+            "policies: [{rule: a, do: [kill], when: proc.nam = a}]",
+            "proc.name",
+        ),
+    ] {
+        let ResponseSection::Invalid(errors) = response(text) else {
+            panic!("{text} is accepted");
+        };
+        assert!(
+            errors[0].starts_with("agent.yaml:3:") && errors[0].contains(expected),
+            "{text}: {errors:?}"
+        );
+    }
+}

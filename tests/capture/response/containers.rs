@@ -142,7 +142,7 @@ fn container_is_isolated_paused_and_killed_and_its_neighbour_runs() {
         send("127.0.0.1 3"),
     ];
     let shop = format!(
-        "{} {TICKS} >/tmp/runs & /bin/true alarm; exec sleep 300",
+        "{} {TICKS} >/tmp/runs & /bin/true alarm; exec /bin/sleep 300",
         streams.concat()
     );
     let shop = docker.run("shop", &shop);

@@ -1,7 +1,7 @@
 //! An aggregator with a valid certificate that sends whatever it likes. Only the node decides.
 
 use std::net::TcpListener;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, mpsc};
 
 use bytes::{Buf as _, BufMut as _, Bytes, BytesMut};
 use prost::Message as _;
@@ -19,10 +19,9 @@ const PREFIX_BYTES: usize = 5;
 
 /// The aggregator's end of the stream of one agent.
 struct Aggregator {
-    requests: h2::SendStream<Bytes>,
-    responses: h2::RecvStream,
-    received: BytesMut,
-    runtime: Runtime,
+    stream: Arc<Mutex<h2::SendStream<Bytes>>>,
+    responses: mpsc::Receiver<v1::AgentResponse>,
+    _runtime: Runtime,
 }
 
 impl Aggregator {
@@ -46,7 +45,7 @@ impl Aggregator {
             .enable_all()
             .build()
             .unwrap();
-        let (requests, responses) = runtime.block_on(async {
+        let (stream, from_agent) = runtime.block_on(async {
             listener.set_nonblocking(true).unwrap();
             let listener = tokio::net::TcpListener::from_std(listener).unwrap();
             let acceptor = tokio_rustls::TlsAcceptor::from(Arc::new(tls));
@@ -75,60 +74,29 @@ impl Aggregator {
                 );
             }
         });
+
+        let stream = Arc::new(Mutex::new(stream));
+        let (answered, responses) = mpsc::channel();
+        runtime.spawn(read_stream(from_agent, Arc::clone(&stream), answered));
         Self {
-            requests,
+            stream,
             responses,
-            received: BytesMut::new(),
-            runtime,
+            _runtime: runtime,
         }
     }
 
-    fn ask(&mut self, kind: agent_request::Kind) -> agent_response::Kind {
+    fn ask(&self, kind: agent_request::Kind) -> agent_response::Kind {
         let request = v1::AgentRequest {
             id: 1,
             timeout_millis: 30_000,
             kind: Some(kind),
         };
-        let message = v1::ForwardResponse {
-            kind: Some(forward_response::Kind::Request(request)),
-        };
-        let mut frame = BytesMut::from(&[0][..]);
-        frame.put_u32(message.encoded_len().try_into().unwrap());
-        message.encode(&mut frame).unwrap();
-        self.requests.send_data(frame.freeze(), false).unwrap();
-
-        loop {
-            if let Some(forward_request::Kind::Response(response)) = self.receive().kind {
-                return response.kind.unwrap();
-            }
-        }
-    }
-
-    fn receive(&mut self) -> v1::ForwardRequest {
-        loop {
-            let length = self
-                .received
-                .get(1..PREFIX_BYTES)
-                .map(|mut it| it.get_u32() as usize);
-            if let Some(length) = length.filter(|it| self.received.len() >= PREFIX_BYTES + it) {
-                let frame = self.received.split_to(PREFIX_BYTES + length);
-                return v1::ForwardRequest::decode(&frame[PREFIX_BYTES..]).unwrap();
-            }
-            let data = self
-                .runtime
-                .block_on(self.responses.data())
-                .unwrap()
-                .unwrap();
-            self.responses
-                .flow_control()
-                .release_capacity(data.len())
-                .unwrap();
-            self.received.extend_from_slice(&data);
-        }
+        send(&self.stream, forward_response::Kind::Request(request));
+        self.responses.recv_timeout(LIMIT).unwrap().kind.unwrap()
     }
 
     /// Returns a request that the node would carry out if it permitted everything.
-    fn request_for(&mut self, pid: u32, origin: &Value, action: &str) -> v1::Respond {
+    fn request_for(&self, pid: u32, origin: &Value, action: &str) -> v1::Respond {
         let fields = serde_json::from_value(origin.clone()).unwrap();
         let wanted = v1::ListProcesses {
             origins: vec![v1::OriginFields { fields }],
@@ -169,7 +137,7 @@ impl Aggregator {
     }
 
     /// Returns the result and its text.
-    fn respond(&mut self, request: v1::Respond) -> String {
+    fn respond(&self, request: v1::Respond) -> String {
         match self.ask(agent_request::Kind::Respond(request)) {
             agent_response::Kind::ResponseResult(it) => format!("{}: {}", it.result, it.text),
             other @ (agent_response::Kind::Error(_)
@@ -178,6 +146,58 @@ impl Aggregator {
             | agent_response::Kind::Suspension(_)) => format!("{other:?}"),
         }
     }
+}
+
+fn send(stream: &Mutex<h2::SendStream<Bytes>>, kind: forward_response::Kind) {
+    let message = v1::ForwardResponse { kind: Some(kind) };
+    let mut frame = BytesMut::from(&[0][..]);
+    frame.put_u32(message.encoded_len().try_into().unwrap());
+    message.encode(&mut frame).unwrap();
+
+    let is_end = false;
+    drop(stream.lock().unwrap().send_data(frame.freeze(), is_end));
+}
+
+/// Passes on the responses of the agent. Its alerts are acked, because it would otherwise reconnect.
+async fn read_stream(
+    mut from_agent: h2::RecvStream,
+    stream: Arc<Mutex<h2::SendStream<Bytes>>>,
+    answered: mpsc::Sender<v1::AgentResponse>,
+) {
+    let mut received = BytesMut::new();
+    while let Some(Ok(data)) = from_agent.data().await {
+        drop(from_agent.flow_control().release_capacity(data.len()));
+        received.extend_from_slice(&data);
+
+        while let Some(kind) = take_message(&mut received) {
+            if let forward_request::Kind::Response(response) = kind {
+                drop(answered.send(response));
+            } else if let forward_request::Kind::Batch(batch) = kind {
+                let ack = v1::Ack {
+                    sequence: batch.first_sequence + batch.items.len() as u64 - 1,
+                    spool_id: batch.spool_id,
+                    generation: batch.generation,
+                    lane: batch.lane,
+                    ..v1::Ack::default()
+                };
+                send(&stream, forward_response::Kind::Ack(ack));
+            } else if let forward_request::Kind::Activity(_) = kind {
+                let outcome = v1::activity_ack::Outcome::Unwanted.into();
+                send(
+                    &stream,
+                    forward_response::Kind::ActivityAck(v1::ActivityAck { outcome }),
+                );
+            }
+        }
+    }
+}
+
+fn take_message(received: &mut BytesMut) -> Option<forward_request::Kind> {
+    let end = PREFIX_BYTES + received.get(1..PREFIX_BYTES)?.get_u32() as usize;
+    let frame = (received.len() >= end).then(|| received.split_to(end))?;
+    v1::ForwardRequest::decode(&frame[PREFIX_BYTES..])
+        .unwrap()
+        .kind
 }
 
 /// An agent of that aggregator, with a suspect in a cgroup that is named like a container.
@@ -233,7 +253,7 @@ impl Victim {
         })
     }
 
-    fn request(&mut self, action: &str) -> v1::Respond {
+    fn request(&self, action: &str) -> v1::Respond {
         self.aggregator
             .request_for(self.suspect, &self.origin, action)
     }
@@ -314,7 +334,7 @@ fn each_switch_keeps_each_action_from_its_target() {
     .into_iter()
     .enumerate()
     {
-        let Some(mut victim) = Victim::start(&format!("response-switch{number}"), &changes) else {
+        let Some(victim) = Victim::start(&format!("response-switch{number}"), &changes) else {
             return;
         };
         let (result, reason) = expected;
@@ -339,7 +359,7 @@ fn stale_repeated_and_misdirected_requests_are_refused_and_recorded() {
     let Some(mut victim) = Victim::start("response-forged", &changes) else {
         return;
     };
-    let check = |victim: &mut Victim, request: v1::Respond, result: &str, reason: &str| {
+    let check = |victim: &Victim, request: v1::Respond, result: &str, reason: &str| {
         let action = request.action.clone();
         let answer = victim.aggregator.respond(request);
         assert!(
@@ -348,25 +368,25 @@ fn stale_repeated_and_misdirected_requests_are_refused_and_recorded() {
         );
         wait_for_record(&victim.host.agent, &action, result, reason);
     };
-    let with_ticket = |victim: &mut Victim, change: fn(&mut v1::Ticket)| {
+    let with_ticket = |victim: &Victim, change: fn(&mut v1::Ticket)| {
         let mut request = victim.request("kill");
         change(request.ticket.as_mut().unwrap());
         request
     };
 
-    let expired = with_ticket(&mut victim, |it| {
+    let expired = with_ticket(&victim, |it| {
         it.issued_boot_nanos = it.issued_boot_nanos.saturating_sub(61_000_000_000)
     });
-    check(&mut victim, expired, "refused", "the request has expired");
-    let from_the_future = with_ticket(&mut victim, |it| it.issued_boot_nanos = u64::MAX);
+    check(&victim, expired, "refused", "the request has expired");
+    let from_the_future = with_ticket(&victim, |it| it.issued_boot_nanos = u64::MAX);
     check(
-        &mut victim,
+        &victim,
         from_the_future,
         "refused",
         "the request has expired",
     );
-    let misdirected = with_ticket(&mut victim, |it| it.run ^= 1);
-    check(&mut victim, misdirected, "refused", "for another node");
+    let misdirected = with_ticket(&victim, |it| it.run ^= 1);
+    check(&victim, misdirected, "refused", "for another node");
 
     // The bystander has another origin, which has not alerted. The agent does not even see init.
     let bystander = victim
@@ -380,13 +400,13 @@ fn stale_repeated_and_misdirected_requests_are_refused_and_recorded() {
         ..victim.aggregator.request_for(bystander, &login, "kill")
     };
     check(
-        &mut victim,
+        &victim,
         innocent.clone(),
         "refused",
         "has raised no alert on this node",
     );
     check(
-        &mut victim,
+        &victim,
         v1::Respond {
             pid: 1,
             started_boot_nanos: 0,
@@ -403,23 +423,13 @@ fn stale_repeated_and_misdirected_requests_are_refused_and_recorded() {
         id: "../../../escaped".to_owned(),
         ..victim.request("collect")
     };
-    check(
-        &mut victim,
-        collect.clone(),
-        "applied",
-        "/response/evidence/1",
-    );
-    check(
-        &mut victim,
-        collect,
-        "refused",
-        "already handled this request",
-    );
+    check(&victim, collect.clone(), "applied", "/response/evidence/1");
+    check(&victim, collect, "refused", "already handled this request");
 
     // Neither an undo nor a suspension refills the budget.
     for _ in 0..2 {
         let pause = victim.request("pause");
-        check(&mut victim, pause, "applied", "for 15m");
+        check(&victim, pause, "applied", "for 15m");
         for is_suspended in [true, false] {
             victim
                 .aggregator
@@ -434,7 +444,7 @@ fn stale_repeated_and_misdirected_requests_are_refused_and_recorded() {
     }
     let kill = victim.request("kill");
     check(
-        &mut victim,
+        &victim,
         kill,
         "would_apply",
         "used up its budget of 2 actions",

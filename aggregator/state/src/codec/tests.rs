@@ -461,6 +461,10 @@ fn types() -> String {
     );
     trace!(tiercel_health::State, std::net::SocketAddr);
     trace!(
+        tiercel_proto::response::Action,
+        tiercel_proto::response::Outcome
+    );
+    trace!(
         AgentState,
         crate::Presence,
         AgentChange,

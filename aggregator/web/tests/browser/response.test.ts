@@ -68,7 +68,7 @@ test("a responder isolates a container, undoes that, and kills it", async () => 
     .first()
     .click();
   await dialog.getByText(/would isolate container .* That is 2 processes/).waitFor();
-  await dialog.getByText("sleep 600").waitFor();
+  await dialog.getByText("sleep 600", { exact: true }).waitFor();
   await dialog.getByLabel("Reason").fill("until we know more");
   await dialog.getByRole("button", { name: "Isolate" }).click();
 
