@@ -504,6 +504,13 @@ fn login_of_an_intruder_is_isolated_paused_and_killed_under_the_unit() {
             echo >>/tmp/runs; curl -s -m 1 -o /dev/null http://203.0.113.80/update && echo >>/tmp/reaches
         done' >/dev/null 2>&1";
     let alerts = lab.log_in("C", "deploy@web-1", intrusion).unwrap();
+
+    // The intruder also stays logged in. The server of that session is moved into its cgroup by logind.
+    let stay = format!(
+        "{} login C deploy@web-1 sleep 100 >/dev/null 2>&1 &",
+        Lab::script().display()
+    );
+    lab.run(&["outside", "sh", "-c", &stay]).unwrap();
     let act = |action: &str| {
         let result = respond(&lab, &alerts[0], "sleep 902", action, "login");
         assert_eq!(result["result"], "applied", "{result}");
@@ -543,7 +550,7 @@ fn login_of_an_intruder_is_isolated_paused_and_killed_under_the_unit() {
         .unwrap();
     let alert = alerts
         .iter()
-        .find(|it| it["output_fields"]["origin.user"] == "deploy")
+        .find(|it| it["output_fields"]["origin.address"] == Lab::C)
         .unwrap();
     let killed = respond(&lab, alert, "sleep 902", "kill", "login");
     assert_eq!(killed["result"], "applied", "{killed}");

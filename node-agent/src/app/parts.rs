@@ -49,15 +49,24 @@ impl Privileged {
             files: FileWatch::open(config, &config_files),
             rule_writers: RuleWriters::open(),
             dns_thread: dns_thread.context("failed to start a thread")?,
-            responder: start_responder(&config.response),
+            responder: start_responder(config),
             config_files,
         })
     }
 }
 
 /// No failure of response stops the agent.
-fn start_responder(section: &ResponseSection) -> Option<ResponderProcess> {
-    let started = match section {
+fn start_responder(config: &Config) -> Option<ResponderProcess> {
+    if !matches!(config.response, ResponseSection::On(_))
+        && let Err(error) = respond::undo_leftovers(&config.response_directory)
+    {
+        error!(
+            error = format!("{error:#}"),
+            "failed to undo earlier responses"
+        );
+    }
+
+    let started = match &config.response {
         ResponseSection::Off => return None,
         ResponseSection::Invalid(errors) => Err(errors.join("; ")),
         ResponseSection::On(config) => {

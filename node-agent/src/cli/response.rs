@@ -1,10 +1,8 @@
 //! `response ...`: the actions of this node. These commands need no cluster and no running agent.
 
 use std::io::Write as _;
-use std::path::PathBuf;
 
 use clap::Subcommand;
-use tiercel_agent::config::{DEFAULT_RESPONSE_DIRECTORY, ResponseSection};
 use tiercel_agent::respond;
 use tiercel_cli::escape_controls;
 
@@ -29,11 +27,11 @@ pub(super) enum Command {
 
 pub(super) fn run(command: &Command) -> anyhow::Result<bool> {
     let lines = match command {
-        Command::List(config) => respond::list(&directory(config)?)?,
+        Command::List(config) => respond::list(&config.load()?.response_directory)?,
         Command::Undo { config, .. } => {
             vec![format!(
                 "actions undone: {}",
-                respond::undo_all(&directory(config)?)?
+                respond::undo_all(&config.load()?.response_directory)?
             )]
         }
         Command::Serve => return respond::serve().map(|()| true),
@@ -43,12 +41,4 @@ pub(super) fn run(command: &Command) -> anyhow::Result<bool> {
         writeln!(stdout(), "{}", escape_controls(&line))?;
     }
     Ok(true)
-}
-
-/// The section may have been removed or broken since an action was taken.
-fn directory(config: &ConfigArguments) -> anyhow::Result<PathBuf> {
-    Ok(match config.load()?.response {
-        ResponseSection::On(response) => response.settings.directory,
-        ResponseSection::Off | ResponseSection::Invalid(_) => DEFAULT_RESPONSE_DIRECTORY.into(),
-    })
 }

@@ -30,8 +30,7 @@ use crate::containers::ApiServer;
 pub use crate::containers::ContainerOptions;
 pub use drop_policy::{DropAction, DropPolicy};
 pub use response::{
-    DEFAULT_RESPONSE_DIRECTORY, Policy, Protect, ResponderSettings, ResponseConfig,
-    ResponseSection, RuleSelector,
+    Policy, Protect, ResponderSettings, ResponseConfig, ResponseSection, RuleSelector,
 };
 pub use source::{AgentFile, ConfigSource};
 pub use tiercel_tls::TlsFiles;
@@ -69,6 +68,8 @@ pub struct Config {
     pub journal: Option<JournalConfig>,
     /// What the agent may do about an alert.
     pub response: ResponseSection,
+    /// The directory of the responder, also of an earlier one.
+    pub response_directory: PathBuf,
     /// Local outputs.
     pub outputs: OutputsConfig,
     /// Masks the secrets in alerts; `None` if redaction is disabled.
@@ -475,13 +476,12 @@ impl Config {
         let mut document = parse();
         let raw: Option<raw::RawConfig> = document.read(&document.root());
         let config = raw.map(|mut raw| {
-            let response = raw.response.take();
-            Self {
-                response: response
-                    .map(|it| response::read(&it, parse()))
-                    .unwrap_or_default(),
-                ..validate::validate(raw, host_name, &mut document)
+            let section = raw.response.take();
+            let mut config = validate::validate(raw, host_name, &mut document);
+            if let Some(section) = section {
+                (config.response, config.response_directory) = response::read(&section, parse());
             }
+            config
         });
         document.finish(config)
     }

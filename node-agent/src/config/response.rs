@@ -16,7 +16,7 @@ use tiercel_proto::response::{Action, Target};
 use super::values::network;
 
 /// The directory of the responder, unless another one is configured.
-pub const DEFAULT_RESPONSE_DIRECTORY: &str = "/var/lib/tiercel/response";
+pub(super) const DEFAULT_RESPONSE_DIRECTORY: &str = "/var/lib/tiercel/response";
 
 const DURATIONS: std::ops::RangeInclusive<TimeSpan> =
     TimeSpan(Duration::from_secs(1))..=TimeSpan(Duration::from_hours(24));
@@ -208,25 +208,38 @@ impl ResponseConfig {
     }
 }
 
-/// Reads the section from a document that nothing else has been read from.
-pub(super) fn read(section: &Section, mut document: Document) -> ResponseSection {
+/// Reads the section from a document that nothing else has been read from. Also returns the directory,
+/// which is needed for an undo even if the section is off or invalid.
+pub(super) fn read(section: &Section, mut document: Document) -> (ResponseSection, PathBuf) {
     let raw = document.read::<RawResponse>(section);
-    let config = raw.map(|raw| validate(raw, &mut document));
-    match document.finish(config) {
+    let directory = directory(
+        raw.as_ref().and_then(|raw| raw.directory.as_ref()),
+        &mut document,
+    );
+    let config = raw.map(|raw| validate(raw, directory.clone(), &mut document));
+
+    let section = match document.finish(config) {
         Ok(Some(config)) => ResponseSection::On(Box::new(config)),
         Ok(None) => ResponseSection::Off,
         Err(errors) => ResponseSection::Invalid(errors.lines()),
-    }
+    };
+    (section, directory)
 }
 
-fn validate(raw: RawResponse, document: &mut Document) -> Option<ResponseConfig> {
-    let directory = raw.directory.map(|path| {
-        if !path.value.is_absolute() {
-            document.error(&path, "expected an absolute path");
-        }
-        path.value
-    });
+fn directory(given: Option<&Located<PathBuf>>, document: &mut Document) -> PathBuf {
+    match given {
+        Some(path) if path.value.is_absolute() => return path.value.clone(),
+        Some(path) => document.error(path, "expected an absolute path"),
+        None => {}
+    }
+    DEFAULT_RESPONSE_DIRECTORY.into()
+}
 
+fn validate(
+    raw: RawResponse,
+    directory: PathBuf,
+    document: &mut Document,
+) -> Option<ResponseConfig> {
     let settings = ResponderSettings {
         is_enforced: raw.mode == Some(RawMode::Enforce),
         actions: raw
@@ -241,7 +254,7 @@ fn validate(raw: RawResponse, document: &mut Document) -> Option<ResponseConfig>
             .in_range(raw.duration, DURATIONS, DURATION_DEFAULT)
             .0,
         allowed_networks: networks(&raw.isolate.allow, document),
-        directory: directory.unwrap_or_else(|| DEFAULT_RESPONSE_DIRECTORY.into()),
+        directory,
     };
     let policies = raw.policies.iter().filter_map(|raw| policy(raw, document));
     let policies = policies.collect();

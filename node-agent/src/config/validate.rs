@@ -114,6 +114,7 @@ pub(super) fn validate(raw: RawConfig, host_name: &str, document: &mut Document)
         uplink,
         // The caller reads this section on its own.
         response: super::ResponseSection::Off,
+        response_directory: super::response::DEFAULT_RESPONSE_DIRECTORY.into(),
         outputs: outputs(raw.outputs, document),
         redactor: raw
             .redaction

@@ -110,6 +110,7 @@ impl ResponderHandle {
             process,
             lineage: &lineage,
             redactor,
+            protect: &self.config.settings.protect,
         };
         let entry = suspect.entry(record, target);
         let selection = match suspect.select(action, target, table) {

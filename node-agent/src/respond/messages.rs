@@ -149,6 +149,8 @@ pub(super) enum Reach {
         /// A line for the subject and for each of its ancestors.
         ancestors: String,
         script: Option<String>,
+        /// The effective user of the subject.
+        user: u32,
     },
     /// These processes and their descendants.
     Processes(Vec<Instance>),
@@ -187,6 +189,8 @@ pub(super) struct Identity {
     pub(super) is_root: bool,
     /// Whether the process descends from the agent, as its helpers and their workers do.
     pub(super) is_below_agent: bool,
+    /// Whether the process is an SSH server that has a connection, and does not listen.
+    pub(super) serves_connection: bool,
     /// Whether the process has executed no program since its fork.
     pub(super) is_fork: bool,
     pub(super) cgroup: String,

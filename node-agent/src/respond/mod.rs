@@ -28,6 +28,7 @@ mod targets;
 pub use handle::ResponderHandle;
 pub(crate) use handle::{ResponderProcess, report_problem, responder_pid};
 pub use policies::{Alerted, Policies};
+pub(crate) use responder::undo_leftovers;
 pub use responder::{list, obstacles, serve, undo_all};
 
 /// The command of the agent for response, and its hidden subcommand that calls [`serve`].

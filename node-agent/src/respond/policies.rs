@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 
 use tiercel_alert::{Alert, Redactor, TokenBucket};
 use tiercel_detection::condition::{Condition, DEPTH_MAX};
+use tiercel_detection::event::cgroup::is_managed_by_user;
 use tiercel_detection::event::{
     Event, EventContext, Parameters, Process, SyscallInterface, Trust, kinds,
 };
@@ -141,6 +142,7 @@ impl Policies {
             process: alerted.process,
             lineage: alerted.lineage,
             redactor: self.redactor.as_ref(),
+            protect: &self.responder.config.settings.protect,
         };
 
         let mut table = Vec::new();
@@ -181,19 +183,27 @@ impl Policies {
     /// Returns the first policy that matches, and the reason why it must not act if there is one.
     fn find_policy(&mut self, alerted: Alerted<'_>) -> Option<(Policy, Option<String>)> {
         let Alert { rule, tags, .. } = alerted.alert;
+        let container = alerted.process.container.as_deref();
+        let is_in_pod = container.is_some_and(|it| it.pod_name.is_some());
+        let mut doubt = doubt_about(alerted);
+
         for compiled in &mut self.policies {
             if !compiled.policy.selector.selects(rule, tags) {
                 continue;
             }
 
-            let mut doubt = doubt_about(alerted);
             if let Some(when) = &mut compiled.when {
                 let event = event_of(alerted);
                 let view = EventView::new(&event, &self.context);
-                if !when.holds(&view) {
+                let holds = when.holds(&view);
+
+                // While data of a pod is missing, a milder policy may only seem not to match.
+                if holds || is_in_pod {
+                    doubt = doubt.or_else(|| missing_field(when, &view, alerted.process));
+                }
+                if !holds {
                     continue;
                 }
-                doubt = doubt.or_else(|| missing_field(when, &view, alerted.process));
             }
 
             if doubt.is_none() && !compiled.matches.take(now()) {
@@ -295,7 +305,10 @@ impl Policies {
 /// Returns why an alert is not certain enough for an automatic action. An exception of its rule may not
 /// have applied for the same reason.
 fn doubt_about(alerted: Alerted<'_>) -> Option<String> {
-    let container = alerted.process.container.as_deref();
+    // Any user can name a cgroup like a container, and must not escape all policies that way.
+    let is_believed = !is_managed_by_user(&alerted.process.cgroup);
+    let container = alerted.process.container.as_deref().filter(|_| is_believed);
+
     let reason = if container.is_some_and(|it| it.image_repository.is_none()) {
         "the metadata of the container is missing"
     } else if alerted

@@ -7,12 +7,14 @@ use tiercel_alert::Redactor;
 use tiercel_detection::event::cgroup::{
     Membership, is_managed_by_user, membership, outermost_unit,
 };
-use tiercel_detection::event::{Container, Origin, Process, ProcessKey};
+use tiercel_detection::event::{Container, Launcher, Origin, Process, ProcessKey};
 use tiercel_proto::journal::shorten;
 use tiercel_proto::response::{Action, Record, Target};
 use tiercel_proto::v1::OriginFields;
 
 use super::messages::{ContainerNames, Entry, Identity, Instance, Reach, Subject};
+use super::responder::protection;
+use crate::config::Protect;
 use crate::journal::{masked, origin_of};
 
 /// Limit for a command line in the description of a target.
@@ -28,6 +30,7 @@ pub(super) struct Suspect<'a> {
     /// Its ancestors, the parent first.
     pub(super) lineage: &'a [Arc<Process>],
     pub(super) redactor: Option<&'a Redactor>,
+    pub(super) protect: &'a Protect,
 }
 
 /// What an action would hit.
@@ -135,7 +138,7 @@ impl Suspect<'_> {
         match (target, &self.process.container) {
             _ if action == Action::Collect => Ok(self.evidence()),
             (Target::Process, _) => Ok(self.with_descendants(table)),
-            (Target::Login, _) => self.login(action, table),
+            (Target::Login, _) => self.login(table),
             (Target::Container, Some(container)) => self.container(action, container, table),
             (Target::Container, None) => Err("the process is in no container".to_owned()),
         }
@@ -151,7 +154,11 @@ impl Suspect<'_> {
 
         let script = self.process.script.as_deref().map(str::to_owned);
         Selection {
-            reach: Reach::Evidence { ancestors, script },
+            reach: Reach::Evidence {
+                ancestors,
+                script,
+                user: self.process.user.id,
+            },
             members: vec![Arc::clone(self.process)],
         }
     }
@@ -169,14 +176,15 @@ impl Suspect<'_> {
         };
 
         let descendants = table.iter().filter(is_descendant);
-        let members = Vec::from_iter(std::iter::once(root).chain(descendants).cloned());
+        let members =
+            self.without_wards(std::iter::once(root).chain(descendants).cloned().collect());
         Selection {
             reach: Reach::Processes(instances(&members)),
             members,
         }
     }
 
-    fn login(self, action: Action, table: &[Arc<Process>]) -> Result<Selection, String> {
+    fn login(self, table: &[Arc<Process>]) -> Result<Selection, String> {
         let origin = self.process.origin.as_deref().filter(|it| it.is_login());
         let origin = origin.ok_or("the process belongs to no login")?;
         let is_member = |process: &Process| {
@@ -195,25 +203,37 @@ impl Suspect<'_> {
                     )
             })
         };
-        let of_login = Vec::from_iter(table.iter().filter(|it| is_member(it)));
-        let known = of_login.iter().copied().chain([self.process]);
+        let known = table
+            .iter()
+            .filter(|it| is_member(it))
+            .chain([self.process]);
         let sessions = BTreeSet::from_iter(known.filter_map(|it| session_cgroup(&it.cgroup)));
         let cgroups = Vec::from_iter(sessions.into_iter().filter(is_own).map(str::to_owned));
 
         let is_inside = |process: &Process| cgroups.iter().any(|it| is_within(&process.cgroup, it));
-        if action.is_reversible()
-            && (cgroups.is_empty() || !of_login.iter().all(|it| is_inside(it)))
-        {
-            return Err("the login has no cgroup of its own, so it can only be killed".to_owned());
-        }
 
         let members = table.iter().filter(|it| is_member(it) || is_inside(it));
-        let members = Vec::from_iter(members.cloned());
+        let members = self.without_wards(members.cloned().collect());
         let processes = instances(&members);
         Ok(Selection {
             reach: Reach::Login { processes, cgroups },
             members,
         })
+    }
+
+    /// Removes what a protected process has started, such as the containers of a runtime. The protected
+    /// process itself stays, so that the responder reports it.
+    fn without_wards(self, mut members: Vec<Arc<Process>>) -> Vec<Arc<Process>> {
+        let is_protected = |process: &&Arc<Process>| {
+            protection::of_program(&identity(process), None, self.protect).is_some()
+        };
+        let protected = Vec::from_iter(members.iter().filter(is_protected).map(|it| it.key));
+
+        members.retain(|member| {
+            member.key == self.process.key
+                || !protected.iter().any(|key| member.forebears.contains(key))
+        });
+        members
     }
 
     /// The containers of a pod share loopback, so they are isolated together.
@@ -228,10 +248,23 @@ impl Suspect<'_> {
         let cgroup = cgroup
             .ok_or("the process has left the cgroup of its container; kill the process itself")?;
 
-        let members = table.iter().filter(|it| is_within(&it.cgroup, cgroup));
+        let members = Vec::from_iter(
+            table
+                .iter()
+                .filter(|it| is_within(&it.cgroup, cgroup))
+                .cloned(),
+        );
+
+        let mut images = members
+            .iter()
+            .filter_map(|it| it.container.as_ref()?.image_repository.as_deref());
+        if of_pod.is_some() && images.any(|image| self.protect.images.iter().any(|it| it == image))
+        {
+            return Err("an image of the pod is in `response.protect.images`".to_owned());
+        }
         Ok(Selection {
             reach: Reach::Container(cgroup.to_owned()),
-            members: members.cloned().collect(),
+            members,
         })
     }
 
@@ -285,6 +318,7 @@ fn identity(process: &Process) -> Identity {
         is_of_host: is_root && process.container.is_none() && process.pid == process.virtual_pid,
         is_root,
         is_below_agent: false,
+        serves_connection: matches!(process.launcher, Some(Launcher::SshServer(_))),
         is_fork: process.exec_count == 0,
         cgroup: process.cgroup.to_string(),
     }
@@ -364,6 +398,7 @@ mod tests {
             process: &table[0],
             lineage: &[],
             redactor: None,
+            protect: &Protect::default(),
         };
         let selection = suspect.select(action, target, table)?;
         let cgroups = match selection.reach {
@@ -440,6 +475,33 @@ mod tests {
     }
 
     #[test]
+    fn what_a_runtime_has_started_is_no_descendant() {
+        let key = |pid| Process::unknown(pid).key;
+        let process = |pid, exe_path: &str, forebears: &[u32]| {
+            Arc::new(Process {
+                exe_path: exe_path.into(),
+                user: Arc::new(User {
+                    id: 0,
+                    ..User::default()
+                }),
+                forebears: forebears.iter().copied().map(key).collect(),
+                ..Process::unknown(pid)
+            })
+        };
+        let table = [
+            process(2, "/usr/bin/bash", &[]),
+            process(3, "/usr/bin/containerd", &[2]),
+            process(4, "/coredns", &[3, 2]),
+            process(5, "/tmp/containerd", &[2]),
+            process(6, "/tmp/miner", &[5, 2]),
+        ];
+        assert_eq!(
+            reach(Action::Kill, Target::Process, &table).unwrap(),
+            "[2, 3, 5, 6] "
+        );
+    }
+
+    #[test]
     fn session_that_contains_another_login_is_not_hit_as_a_whole() {
         let login = |pid, address: &str, session: u32| {
             let connection = Arc::new(SshConnection {
@@ -465,6 +527,5 @@ mod tests {
             reach(Action::Kill, Target::Login, &table).unwrap(),
             "[1, 2] /user.slice/session-1.scope"
         );
-        assert!(reach(Action::Pause, Target::Login, &table).is_err());
     }
 }

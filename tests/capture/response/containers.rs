@@ -204,7 +204,8 @@ fn container_is_isolated_paused_and_killed_and_its_neighbour_runs() {
 
     respond("pause");
     assert!(
-        run_agent(&web.agent, &["response", "list"]).starts_with("pause    container shop, by ada")
+        run_agent(&web.agent, &["response", "list"])
+            .starts_with("pause    container shop, by operator")
     );
     assert_eq!(
         run_agent(&web.agent, &["response", "undo", "--all"]),
@@ -221,6 +222,19 @@ fn container_is_isolated_paused_and_killed_and_its_neighbour_runs() {
     wait_for_record(&web.agent, "pause", "undone", "the responder was restarted");
     runs.wait_for_ticks(2);
 
+    // It also ends if the next agent has no responder.
+    respond("pause");
+    web.agent.daemon().pause().unwrap();
+    kill_responder(&web.agent);
+    web.agent.kill().unwrap();
+    let file = fleet.scratch.join("web/agent.yaml");
+    let enforcing = fs::read_to_string(&file).unwrap();
+    fs::write(&file, enforcing.replace("\"enforce\"", "\"of\"")).unwrap();
+    web.agent.restart().unwrap();
+    runs.wait_for_ticks(2);
+    fs::write(&file, enforcing).unwrap();
+    restart(&mut web.agent);
+
     // A frozen container can be killed.
     respond("pause");
     respond("kill");
@@ -230,7 +244,7 @@ fn container_is_isolated_paused_and_killed_and_its_neighbour_runs() {
     let log = || {
         let shown = fleet.ctl(&["incidents", "show", &incident]);
         shown
-            .contains("web, asked by ada: killed container shop")
+            .contains("web, asked by operator: killed container shop")
             .then_some(shown)
     };
     let log = wait_for("the record in the log", LIMIT, log).unwrap();

@@ -96,10 +96,12 @@ impl Aggregator {
     }
 
     /// Returns a request that the node would carry out if it permitted everything.
-    fn request_for(&self, pid: u32, origin: &Value, action: &str) -> v1::Respond {
-        let fields = serde_json::from_value(origin.clone()).unwrap();
+    fn request_for(&self, pid: u32, origins: &[Value], action: &str) -> v1::Respond {
+        let to_fields = |origin: &Value| v1::OriginFields {
+            fields: serde_json::from_value(origin.clone()).unwrap(),
+        };
         let wanted = v1::ListProcesses {
-            origins: vec![v1::OriginFields { fields }],
+            origins: origins.iter().map(to_fields).collect(),
             preferred_pids: vec![pid],
         };
         let find = || {
@@ -255,7 +257,7 @@ impl Victim {
 
     fn request(&self, action: &str) -> v1::Respond {
         self.aggregator
-            .request_for(self.suspect, &self.origin, action)
+            .request_for(self.suspect, std::slice::from_ref(&self.origin), action)
     }
 
     #[track_caller]
@@ -355,6 +357,9 @@ fn each_switch_keeps_each_action_from_its_target() {
 
 #[test]
 fn stale_repeated_and_misdirected_requests_are_refused_and_recorded() {
+    if !can_begin_logins("response-forged") {
+        return;
+    }
     let changes = json!({ "budget": { "per_hour": 2 } });
     let Some(mut victim) = Victim::start("response-forged", &changes) else {
         return;
@@ -393,8 +398,11 @@ fn stale_repeated_and_misdirected_requests_are_refused_and_recorded() {
         .host
         .spawn("echo 65534 >/proc/self/loginuid; echo $$ >bystander.pid; exec sleep 100");
     victim.host.pid_in("bystander.pid");
-    let stat = fs::read_to_string(format!("/proc/{bystander}/sessionid")).unwrap();
-    let login = json!({ "origin.kind": "login", "origin.user": "nobody", "origin.name": format!("session {stat}") });
+
+    let login = ["bash", "sleep"].map(|program| {
+        let name = format!("{program} (process {bystander})");
+        json!({ "origin.kind": "login", "origin.user": "nobody", "origin.name": name })
+    });
     let innocent = v1::Respond {
         target: "process".to_owned(),
         ..victim.aggregator.request_for(bystander, &login, "kill")

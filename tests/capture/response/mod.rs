@@ -27,6 +27,7 @@ const RULES: &str = "
   condition: >
     evt.type = execve and (proc.args endswith alarm and proc.name != unshare or proc.is_exe_from_memfd = true)
     or evt.type = openat and fd.name endswith /marker and proc.name = dash
+    or evt.type = openat and fd.name endswith /python-marker
   output: o %proc.cmdline %container.id
   priority: WARNING
 ";
@@ -150,6 +151,16 @@ fn wait_for_record(agent: &Agent, action: &str, result: &str, text: &str) -> Val
             agent.daemon().log_tail()
         )
     })
+}
+
+/// Skips a test that is run in a login, because no other login can begin within that one.
+fn can_begin_logins(test: &str) -> bool {
+    let has_no_login =
+        fs::read_to_string("/proc/self/loginuid").is_ok_and(|id| id == u32::MAX.to_string());
+    if !has_no_login {
+        skip(test, "it runs in a login; start it with systemd-run");
+    }
+    has_no_login
 }
 
 fn is_running(pid: u32) -> bool {

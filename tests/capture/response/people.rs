@@ -156,6 +156,73 @@ fn suspension_reaches_an_agent_that_was_offline_and_outlasts_its_restart() {
     assert_eq!(column(&details["incident"]["rules"], "name"), ["Implant"]);
 }
 
+#[test]
+fn responder_with_a_scope_reaches_nothing_outside_of_it() {
+    let Some(fleet) = Fleet::start("response-scope", 1) else {
+        return;
+    };
+    let (_web, mut implant, incident, process) = start_implant(&fleet, 0);
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build()
+        .unwrap();
+    let client = reqwest::Client::builder()
+        .danger_accept_invalid_certs(true)
+        .no_proxy()
+        .build()
+        .unwrap();
+    let url = |path: &str| format!("https://{}/api/v1{path}", fleet.cluster.api_addresses()[0]);
+
+    // Creates a user with this scope, and returns the status and the text of the answer to a request.
+    let post_as = |scope: &str, path: &str, body: &Value| {
+        let login = json!({ "name": format!("u{}", rand::random::<u32>()), "password": "password of a test" });
+        let mut user = login.clone();
+        (user["role"], user["scope"]) = ("responder".into(), scope.into());
+        fleet.cluster.post(0, "/api/v1/users", &user).unwrap();
+
+        runtime.block_on(async {
+            let session = client
+                .post(url("/session"))
+                .json(&login)
+                .send()
+                .await
+                .unwrap();
+            let cookie = session.headers()["set-cookie"]
+                .to_str()
+                .unwrap()
+                .split(';')
+                .next()
+                .unwrap();
+            let request = client
+                .post(url(path))
+                .header("cookie", cookie)
+                .header("sec-fetch-site", "same-origin");
+            let response = request.json(body).send().await.unwrap();
+            (response.status().as_u16(), response.text().await.unwrap())
+        })
+    };
+
+    let path = format!("/incidents/{incident}/responses");
+    let kill = request(&process, "kill", "process");
+    let mut elsewhere = kill.clone();
+    elsewhere["hostname"] = "database".into();
+    assert_eq!(post_as("hostname = database", &path, &kill).0, 404);
+    assert_eq!(post_as("not user.name = nobody", &path, &kill).0, 403);
+    assert_eq!(post_as("hostname = web", &path, &elsewhere).0, 400);
+    assert_eq!(
+        post_as("hostname = web", "/response/suspension", &json!({})).0,
+        403
+    );
+    assert!(is_running(implant.id()));
+
+    let (status, text) = post_as("hostname = web", &path, &kill);
+    assert!(
+        status == 200 && text.contains("applied") && text.contains("[\"implant 200\"]"),
+        "{text}"
+    );
+    assert!(!implant.wait().unwrap().success());
+}
+
 /// Prints the time from a request to its result.
 #[test]
 fn time_from_the_request_to_the_result_is_measured() {

@@ -107,6 +107,10 @@ fn policy_without_its_rule_shows_in_health() {
 
 #[test]
 fn kill_includes_the_children_that_have_left() {
+    if !can_begin_logins("response-login") {
+        return;
+    }
+
     // Setting the login user begins a login, as `pam_loginuid` does.
     let children = "
         nohup sleep 101 >/dev/null 2>&1 & echo $! >nohup.pid
@@ -352,4 +356,45 @@ fn each_switch_keeps_a_policy_from_its_target() {
         assert!(is_running(suspect));
         assert!(!host.scratch.join("response/evidence").exists());
     }
+}
+
+#[test]
+fn collector_is_misled_neither_by_an_exited_first_thread_nor_by_a_swapped_script() {
+    let Some(mut host) = Host::start("response-misled", |config| {
+        config["response"]["policies"] = policy(&["collect", "kill"], "process");
+    }) else {
+        return;
+    };
+    fs::set_permissions(host.scratch.path(), fs::Permissions::from_mode(0o777)).unwrap();
+
+    let swap = "rm own/script; ln -s /etc/shadow own/script; : <marker; sleep 100";
+    host.spawn(&format!(
+        "touch marker; mkdir own; echo '{swap}' >own/script; chown -R 65534 own
+         exec setpriv --reuid=65534 --regid=65534 --clear-groups dash $PWD/own/script"
+    ));
+    wait_for_record(
+        &host.agent,
+        "collect",
+        "applied",
+        "no script: its path now leads to a file of another user",
+    );
+
+    let without_first_thread = "
+import ctypes, threading, time
+def work():
+    time.sleep(1)
+    open('python-marker', 'w').close()
+    time.sleep(100)
+threading.Thread(target=work).start()
+ctypes.CDLL(None).pthread_exit(None)";
+    host.scratch
+        .write("threads.py", without_first_thread)
+        .unwrap();
+    let suspect = host.spawn("exec /usr/bin/python3 threads.py");
+    wait_for_record(
+        &host.agent,
+        "collect",
+        "applied",
+        &format!("process {suspect} "),
+    );
 }

@@ -51,11 +51,16 @@ impl Lab {
         Ok(lab)
     }
 
+    /// Returns the path of `lab.sh`.
+    pub fn script() -> PathBuf {
+        in_repository("dev/lab/lab.sh")
+    }
+
     /// Runs `lab.sh` with these arguments, and returns its output.
     pub fn run(&self, arguments: &[&str]) -> anyhow::Result<String> {
         let output = Command::new("timeout")
             .arg(COMMAND_LIMIT)
-            .arg(in_repository("dev/lab/lab.sh"))
+            .arg(Self::script())
             .args(arguments)
             .env("TIERCEL_BIN_DIR", &self.programs)
             .env("TIERCEL_LAB_DIR", self.scratch.join("lab"))

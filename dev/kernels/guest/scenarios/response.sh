@@ -19,9 +19,12 @@ response:
 END
 }
 
-# These functions start no program.
+# Unless a check fails, these functions start no program.
 has_record() { [[ $(<"$results.alerts") == *$1* ]]; } # has_record PATTERN
-check_record() { check "the agent records: $1" wait_until 90 has_record "$1"; }
+check_record() { # check_record PATTERN
+  check "the agent records: $1" wait_until 90 has_record "$1"
+  has_record "$1" || grep 'response:' "$results.log" | show
+}
 grows() { # grows FILE
   local before
   before=$(<"$1") && pause && pause && pause && [ "$(<"$1")" != "$before" ]
@@ -76,7 +79,7 @@ check "the connection continues" wait_until 90 grows /received
 in_login '/bin/true pause'
 check_record 'paused the login'
 check "the login stops" stays /runs
-read -r responder < <(busybox pgrep tiercel-respond)
+responder=$(grep -l -x tiercel-respond /proc/[0-9]*/comm | cut -d / -f 3)
 kill -STOP "$agent"
 kill -KILL "$responder" "$agent"
 wait "$agent" 2>/dev/null

@@ -7,7 +7,7 @@
 use std::fs::{self, DirBuilder, File, OpenOptions};
 use std::io::{self, ErrorKind, Read as _, Write as _};
 use std::os::fd::{AsRawFd as _, OwnedFd, RawFd};
-use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
+use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _, OpenOptionsExt as _};
 use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
@@ -41,6 +41,9 @@ const PROGRAM_BYTES_MAX: u64 = 128 << 20;
 const FACTS_BYTES_MAX: u64 = 1 << 20;
 const DESCRIPTORS_MAX: usize = 1_024;
 
+/// Limit for the threads that are tried until one has the executable.
+const THREADS_MAX: usize = 16;
+
 const COLLECTORS_MAX: usize = 4;
 
 /// How long the next request, which is usually a kill, waits for a collector.
@@ -59,23 +62,32 @@ pub(super) struct Source {
     executable: OwnedFd,
     ancestors: String,
     script: Option<String>,
+    user: u32,
 }
 
 impl Source {
     /// Opens the process that has the PID. The caller must check afterwards that this is the instance.
-    pub(super) fn open(instance: Instance, ancestors: &str, script: Option<&str>) -> Option<Self> {
-        let directory = open(
-            host_proc().join(instance.pid.to_string()),
-            FIND,
-            Mode::empty(),
-        )
-        .ok()?;
+    pub(super) fn open(
+        instance: Instance,
+        ancestors: &str,
+        script: Option<&str>,
+        user: u32,
+    ) -> Option<Self> {
+        // The first thread can have exited while the others run.
+        let threads = fs::read_dir(host_proc().join(format!("{}/task", instance.pid))).ok()?;
+        let (directory, executable) = threads.flatten().take(THREADS_MAX).find_map(|thread| {
+            let directory = open(thread.path(), FIND, Mode::empty()).ok()?;
+            let executable = openat(&directory, "exe", FIND, Mode::empty()).ok()?;
+            Some((directory, executable))
+        })?;
+
         Some(Self {
             instance,
-            executable: openat(&directory, "exe", FIND, Mode::empty()).ok()?,
             directory,
+            executable,
             ancestors: ancestors.to_owned(),
             script: script.map(str::to_owned),
+            user,
         })
     }
 }
@@ -228,7 +240,9 @@ impl Evidence {
         programs.extend(script.map(|found| {
             (
                 "script",
-                found.map_err(Into::into).and_then(|it| open_program(&it)),
+                found
+                    .map_err(Into::into)
+                    .and_then(|it| open_script(&it, source.user)),
             )
         }));
         let sizes = programs
@@ -380,6 +394,17 @@ fn open_program(found: &OwnedFd) -> anyhow::Result<(File, u64)> {
         metadata.len()
     );
     Ok((File::open(path_of(found))?, metadata.len()))
+}
+
+/// A process can replace its script by a link to a secret, whose hash would then be in the record. So the
+/// file must be one that its user can read.
+fn open_script(found: &OwnedFd, user: u32) -> anyhow::Result<(File, u64)> {
+    const READABLE_BY_ALL: u32 = 0o004;
+
+    let metadata = fs::metadata(path_of(found))?;
+    let may_read = [0, metadata.uid()].contains(&user) || metadata.mode() & READABLE_BY_ALL != 0;
+    ensure!(may_read, "its path now leads to a file of another user");
+    open_program(found)
 }
 
 /// Nobody can execute a file of evidence.

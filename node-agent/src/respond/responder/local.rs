@@ -125,6 +125,16 @@ pub(in crate::respond) fn undo_abandoned(directory: &Path) -> anyhow::Result<Vec
     Ok(unreported.into_values().collect())
 }
 
+/// Ends the pauses of an earlier responder, for an agent that starts none.
+pub(crate) fn undo_leftovers(directory: &Path) -> anyhow::Result<()> {
+    let has_leftovers = Content::read(directory).is_ok_and(|content| !content.active.is_empty());
+    if has_leftovers && let Some(mut ledger) = Ledger::try_open(directory)? {
+        tracing::warn!("undoing the actions of an earlier responder");
+        undo_in(&mut ledger, "response was switched off");
+    }
+    Ok(())
+}
+
 /// The records stay in the ledger, from which the next responder reports them.
 fn undo_in(ledger: &mut Ledger, reason: &str) {
     let root = CgroupRoot::find().ok();

@@ -2,6 +2,8 @@
 //!
 //! What the kernel or the privileges do not permit is `unsupported`. There are no fallbacks.
 
+use std::collections::BTreeSet;
+
 use rustix::thread::{CapabilitySet, capabilities};
 use tiercel_proto::response::{Action, Outcome};
 
@@ -152,9 +154,11 @@ impl Means {
             Reach::Evidence { .. } | Reach::Container(_) => &[],
         };
         let source = match &request.reach {
-            Reach::Evidence { ancestors, script } => {
-                Source::open(subject.instance, ancestors, script.as_deref())
-            }
+            Reach::Evidence {
+                ancestors,
+                script,
+                user,
+            } => Source::open(subject.instance, ancestors, script.as_deref(), *user),
             Reach::Processes(_) | Reach::Login { .. } | Reach::Container(_) => None,
         };
         let mut alive = processes
@@ -202,7 +206,7 @@ impl Means {
                 self.plan_kill(cgroups, alive)
             }
             Reach::Login { cgroups: paths, .. } => {
-                let cgroups = self.find_cgroups(paths, is_subject_alive)?;
+                let cgroups = self.cgroups_of_login(paths, alive)?;
                 self.check_members(&cgroups, |pid| protection_of(pid, self.own, protect))?;
                 self.plan_reversible(action, cgroups)
             }
@@ -249,6 +253,30 @@ impl Means {
         } else {
             Err(Verdict::gone())
         }
+    }
+
+    /// Returns the cgroups of a login, if they contain all of its processes. The kernel is asked, because
+    /// the agent does not see that logind moves a process.
+    fn cgroups_of_login(
+        &mut self,
+        paths: &[String],
+        members: Vec<Instance>,
+    ) -> Result<Vec<Cgroup>, Verdict> {
+        let root = available(self.cgroups.as_ref())?;
+        let cgroups = Vec::from_iter(paths.iter().filter_map(|path| root.cgroup(path)));
+        let inside = BTreeSet::from_iter(cgroups.iter().flat_map(|cgroup| root.pids(cgroup)));
+
+        // A process that has just exited is in no cgroup either.
+        let others = Vec::from_iter(members.into_iter().filter(|it| !inside.contains(&it.pid)));
+        let outside = available(self.processes.as_mut())?
+            .alive(&others)
+            .map_err(Verdict::failed)?;
+        if !outside.is_empty() {
+            return Err(Verdict::refused(
+                "the login has no cgroup of its own, so it can only be killed",
+            ));
+        }
+        self.find_cgroups(paths, false)
     }
 
     fn check_members(

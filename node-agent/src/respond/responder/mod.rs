@@ -13,7 +13,7 @@ mod ledger;
 mod local;
 mod means;
 mod processes;
-mod protection;
+pub(super) mod protection;
 
 use std::ffi::CStr;
 use std::io;
@@ -29,6 +29,7 @@ use self::evidence::{Collection, Evidence};
 use self::isolation::Links;
 use self::ledger::{Active, Ledger};
 pub(super) use self::local::undo_abandoned;
+pub(crate) use self::local::undo_leftovers;
 pub use self::local::{list, undo_all};
 pub use self::means::obstacles;
 use self::means::{Means, Plan};

@@ -7,16 +7,18 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::io;
 use std::os::fd::OwnedFd;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use procfs::process::{Process, StatFlags};
 use rustix::io::Errno;
 use rustix::process::{Pid, PidfdFlags, Signal, pidfd_open, pidfd_send_signal};
-use tiercel_detection::event::NANOSECONDS_PER_TICK;
 use tiercel_detection::event::cgroup::container_id_in_path;
+use tiercel_detection::event::{NANOSECONDS_PER_TICK, ProcessKey};
 use tiercel_ebpf::abi::RunningProcess;
 
+use super::protection::{is_runtime, is_sshd};
 use crate::capture::kernel::ProcessIter;
+use crate::enrich::{cgroup_of, ip_sockets};
 use crate::host_files::host_proc;
 use crate::respond::messages::{Identity, Instance};
 
@@ -139,9 +141,13 @@ fn signal_all(opened: &[(u32, OwnedFd)], signal: Signal) -> io::Result<usize> {
     failure.map_or(Ok(signalled), |error| Err(error.into()))
 }
 
-/// Returns what a process is now, and what its parent is. This reads nothing that a file system can block.
+/// Returns what a process is now, and what its parent is.
+///
+/// The file `stat` of a process waits for an exec, which a user's file system can hold up for ever. So it is
+/// read only for a child of a runtime and for root's sshd.
 pub(super) fn identify(pid: u32) -> Option<(Identity, Option<Identity>)> {
-    let (mut identity, parent_pid) = read_identity(pid)?;
+    let mut identity = read_identity(pid)?;
+    let parent_pid = parent_of(pid)?;
 
     let agent = std::os::unix::process::parent_id();
     let ancestors = std::iter::successors(Some(parent_pid), |pid| parent_of(*pid));
@@ -151,50 +157,63 @@ pub(super) fn identify(pid: u32) -> Option<(Identity, Option<Identity>)> {
     let parent = Some(parent_pid)
         .filter(|pid| *pid != agent)
         .and_then(read_identity);
-    Some((identity, parent.map(|(parent, _)| parent)))
+    if parent.as_ref().is_some_and(is_runtime) {
+        let stat = Process::new_with_root(directory_of(pid)).and_then(|process| process.stat());
+        identity.is_fork = stat.is_ok_and(|stat| stat.flags & StatFlags::PF_FORKNOEXEC.bits() != 0);
+    }
+    if is_sshd(&identity) {
+        // Only the name of a connection has two ends.
+        let sockets = ip_sockets(ProcessKey {
+            pid,
+            started_boot_ns: 0,
+        });
+        identity.serves_connection =
+            !sockets.is_empty() && sockets.iter().all(|it| it.contains("->"));
+    }
+    Some((identity, parent))
+}
+
+fn directory_of(pid: u32) -> PathBuf {
+    host_proc().join(pid.to_string())
+}
+
+/// Returns one of the numbers in a line of the file `status`.
+fn status_number(pid: u32, key: &str, position: usize) -> Option<u32> {
+    let status = fs::read(directory_of(pid).join("status")).ok()?;
+    let status = String::from_utf8_lossy(&status);
+    let numbers = status.lines().find_map(|line| line.strip_prefix(key))?;
+    numbers.split_whitespace().nth(position)?.parse().ok()
 }
 
 fn parent_of(pid: u32) -> Option<u32> {
-    let process = Process::new_with_root(host_proc().join(pid.to_string())).ok()?;
-    process.stat().ok()?.ppid.try_into().ok()
+    status_number(pid, "PPid:", 0)
 }
 
-fn read_identity(pid: u32) -> Option<(Identity, u32)> {
-    let directory = host_proc().join(pid.to_string());
-    let process = Process::new_with_root(directory.clone()).ok()?;
-    let stat = process.stat().ok()?;
-    let status = fs::read(directory.join("status")).ok()?;
-    let effective_user = String::from_utf8_lossy(&status).lines().find_map(|line| {
-        line.strip_prefix("Uid:")?
-            .split_whitespace()
-            .nth(1)
-            .map(str::to_owned)
-    })?;
+fn read_identity(pid: u32) -> Option<Identity> {
+    let directory = directory_of(pid);
+    let effective_user = status_number(pid, "Uid:", 1)?;
 
     // An upgrade replaces the program of a service that keeps running.
     let exe = fs::read_link(directory.join("exe")).unwrap_or_default();
     let exe = exe.to_string_lossy();
     let exe_path = exe.strip_suffix(" (deleted)").unwrap_or(&exe).to_owned();
 
-    let cgroup =
-        crate::enrich::cgroup_of(&fs::read_to_string(directory.join("cgroup")).unwrap_or_default());
+    let cgroup = cgroup_of(&fs::read_to_string(directory.join("cgroup")).unwrap_or_default());
     let shares = |namespace| {
         let own = fs::read_link(Path::new("/proc/self").join(namespace)).ok();
         fs::read_link(directory.join(namespace)).ok() == own
     };
 
-    let identity = Identity {
+    Some(Identity {
         pid,
         exe_path,
         is_of_host: container_id_in_path(&cgroup).is_none()
             && shares("ns/pid")
             && shares("ns/user"),
-        is_root: effective_user == "0",
-        is_below_agent: false,
-        is_fork: stat.flags & StatFlags::PF_FORKNOEXEC.bits() != 0,
+        is_root: effective_user == 0,
         cgroup: cgroup.to_string(),
-    };
-    Some((identity, u32::try_from(stat.ppid).ok()?))
+        ..Identity::default()
+    })
 }
 
 #[cfg(test)]

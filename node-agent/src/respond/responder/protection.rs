@@ -5,7 +5,7 @@
 //! program. So the system's programs are protected only while root or systemd runs them.
 
 use tiercel_detection::event::INIT_PID;
-use tiercel_detection::event::cgroup::outermost_unit;
+use tiercel_detection::event::cgroup::{is_managed_by_user, outermost_unit};
 
 use crate::config::Protect;
 use crate::respond::messages::{ContainerNames, Identity, Subject};
@@ -71,10 +71,16 @@ pub(super) fn of_process(
     own: OwnPids,
     protect: &Protect,
 ) -> Option<&'static str> {
-    if let Some(reason) = own.protects(process.pid) {
-        return Some(reason);
-    }
+    own.protects(process.pid)
+        .or_else(|| of_program(process, parent, protect))
+}
 
+/// Like [`of_process`], as far as the program of the process shows it.
+pub(in crate::respond) fn of_program(
+    process: &Identity,
+    parent: Option<&Identity>,
+    protect: &Protect,
+) -> Option<&'static str> {
     let name = installed_name(process);
     let is_own = name.is_some_and(|name| name.starts_with("tiercel-"));
     if process.is_below_agent || is_own && (process.is_root || is_service(process, "tiercel-")) {
@@ -85,9 +91,12 @@ pub(super) fn of_process(
         && is_service(process, "systemd-")
     {
         Some("a service of systemd")
-    } else if is_sshd(process) && !parent.is_some_and(is_sshd) {
+    } else if is_sshd(process) && !process.serves_connection && !parent.is_some_and(is_sshd) {
         Some("the listening sshd")
-    } else if process.is_of_host && protect.executables.contains(&process.exe_path) {
+    } else if process.is_of_host
+        && (process.is_root || is_service(process, ""))
+        && protect.executables.contains(&process.exe_path)
+    {
         Some("in `response.protect.executables`")
     } else {
         None
@@ -127,16 +136,18 @@ fn installed_name(process: &Identity) -> Option<&str> {
     (process.is_of_host && is_installed).then(|| file_name(path))
 }
 
+/// Returns whether a process is in a service of the system whose name has this prefix.
 fn is_service(process: &Identity, prefix: &str) -> bool {
-    outermost_unit(&process.cgroup).is_some_and(|unit| unit.starts_with(prefix))
+    let is_wanted = |unit: &str| unit.starts_with(prefix) && unit.ends_with(".service");
+    outermost_unit(&process.cgroup).is_some_and(is_wanted) && !is_managed_by_user(&process.cgroup)
 }
 
-fn is_runtime(process: &Identity) -> bool {
+pub(super) fn is_runtime(process: &Identity) -> bool {
     let is_named = |name: &str| RUNTIMES.contains(&name) || name.starts_with("containerd-shim");
     process.is_root && installed_name(process).is_some_and(is_named)
 }
 
-fn is_sshd(process: &Identity) -> bool {
+pub(super) fn is_sshd(process: &Identity) -> bool {
     process.is_root && installed_name(process) == Some("sshd")
 }
 
@@ -163,6 +174,7 @@ mod tests {
             is_of_host: !words.contains(&"container"),
             is_root: !words.contains(&"user"),
             is_below_agent: words.contains(&"worker"),
+            serves_connection: words.contains(&"connected"),
             is_fork: words.contains(&"fork"),
             cgroup: format!("/system.slice/{}", unit.unwrap_or(&"")),
         }
@@ -200,7 +212,11 @@ mod tests {
                 INIT,
                 true,
             ),
-            ("/usr/sbin/nginx user", "/usr/sbin/nginx", true),
+            (
+                "/usr/sbin/nginx user nginx.service",
+                "/usr/sbin/nginx",
+                true,
+            ),
             // Copies, paths in images, and real programs into which a user has loaded code.
             ("/tmp/kubelet", "/usr/bin/bash", false),
             ("/usr/bin/kubelet container", SHIM, false),
@@ -209,6 +225,8 @@ mod tests {
             ("/usr/sbin/nginx container", SHIM, false),
             ("/usr/sbin/runc user", "/usr/bin/bash user", false),
             ("/usr/sbin/sshd user", INIT, false),
+            ("/usr/sbin/nginx user", INIT, false),
+            ("/usr/sbin/nginx user user@1000.service", INIT, false),
             ("/usr/bin/tiercel-agent user", INIT, false),
             (
                 "/usr/lib/systemd/systemd-resolved user user@1000.service",
@@ -217,6 +235,7 @@ mod tests {
             ),
             // The server of one connection, and the command of a container.
             ("/usr/sbin/sshd", "/usr/sbin/sshd", false),
+            ("/usr/sbin/sshd connected", INIT, false),
             ("/bin/sh container fork", SHIM, false),
         ] {
             let found = of_process(

@@ -146,6 +146,7 @@ struct Host {
     name: String,
     incident: String,
     running: v1::RunningProcesses,
+    has_scope: bool,
 }
 
 impl Host {
@@ -187,6 +188,7 @@ impl Host {
             name: name.to_owned(),
             incident: report.incident.id.to_string(),
             running,
+            has_scope: !principal.access.scope.is_empty(),
         })
     }
 
@@ -200,6 +202,15 @@ impl Host {
             note: reason,
             incident: self.incident.clone(),
         })
+    }
+
+    /// Returns whether a command line, which may be shortened, is that of a listed process.
+    fn lists(&self, command: &str) -> bool {
+        let beginning = command.trim_end_matches('…');
+        self.running
+            .processes
+            .iter()
+            .any(|it| it.command_line.starts_with(beginning))
     }
 
     async fn send(
@@ -217,7 +228,11 @@ impl Host {
             return Err(no_answer(api, &self.name, answer, hint));
         };
 
+        // A target can have descendants of other origins. A user with a scope learns only their number.
         decided.commands.truncate(COMMANDS_MAX);
+        decided
+            .commands
+            .retain(|command| !self.has_scope || self.lists(command));
         Ok(Json(rest::ResponseResult {
             result: decided.result.as_str().into(),
             text: decided.text,
