@@ -159,8 +159,17 @@ readonly isolate='
   echo $! >'$here'/user.pid
   exec "$@"'
 
+# The agents of the tests capture only the descendants of containerd. Its shims are daemons, so they remain
+# its descendants only if it is a subreaper. Otherwise a restarted agent would not see the running pods.
+as_subreaper='
+import ctypes, os, sys
+PR_SET_CHILD_SUBREAPER = 36
+ctypes.CDLL(None).prctl(PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0)
+os.execvp(sys.argv[1], sys.argv[1:])'
+
 start_node() {
-  run containerd unshare --mount bash -ec "$isolate" - containerd --config "$here/containerd.toml"
+  run containerd unshare --mount bash -ec "$isolate" - /usr/bin/python3 -c "$as_subreaper" \
+    containerd --config "$here/containerd.toml"
   wait_until containerd ctr version
   pause_image
   run kubelet nsenter --mount --target "$(cat "$here/containerd.pid")" \

@@ -24,7 +24,7 @@ start_script() {
 
 incident_of_victims() {
   ctl incidents list --condition "k8s.ns.name = $victims" --output json |
-    jq --exit-status --raw-output '.[0].id'
+    jq --slurp --exit-status --raw-output '.[0].id'
 }
 
 # respond ACTION: acts on the container of the shop

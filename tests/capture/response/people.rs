@@ -166,6 +166,7 @@ fn responder_with_a_scope_reaches_nothing_outside_of_it() {
         .enable_all()
         .build()
         .unwrap();
+    drop(rustls::crypto::ring::default_provider().install_default());
     let client = reqwest::Client::builder()
         .danger_accept_invalid_certs(true)
         .no_proxy()

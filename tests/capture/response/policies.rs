@@ -398,3 +398,26 @@ ctypes.CDLL(None).pthread_exit(None)";
         &format!("process {suspect} "),
     );
 }
+
+#[test]
+fn policy_does_not_act_on_an_old_event() {
+    let Some(mut host) = Host::start("response-old", |config| {
+        config["response"]["policies"] = policy(&["kill"], "process");
+    }) else {
+        return;
+    };
+
+    host.agent.daemon().pause().unwrap();
+    let suspect = host.spawn(SUSPECT);
+    let has_executed = || {
+        fs::read_link(format!("/proc/{suspect}/exe"))
+            .ok()
+            .filter(|it| it.ends_with("perl"))
+    };
+    wait_for("the exec", LIMIT, has_executed).unwrap();
+    std::thread::sleep(std::time::Duration::from_millis(10_500));
+    host.agent.daemon().resume().unwrap();
+
+    wait_for_record(&host.agent, "kill", "refused", "older than 10 seconds");
+    assert!(is_running(suspect));
+}

@@ -21,14 +21,17 @@ END
 
 # Unless a check fails, these functions start no program.
 has_record() { [[ $(<"$results.alerts") == *$1* ]]; } # has_record PATTERN
+
 check_record() { # check_record PATTERN
   check "the agent records: $1" wait_until 90 has_record "$1"
   has_record "$1" || grep 'response:' "$results.log" | show
 }
+
 grows() { # grows FILE
   local before
   before=$(<"$1") && pause && pause && pause && [ "$(<"$1")" != "$before" ]
 }
+
 stays() { pause && pause && ! grows "$1"; }
 is_empty() { [[ $(<"$1/cgroup.events") == *'populated 0'* ]]; }
 
