@@ -4,7 +4,8 @@
 
 Each script in `workloads` runs in a machine of its own, under two agents. The first has the default
 rules alone, and must raise no error or worse. It has a dry-run policy for each critical rule, which
-must never apply. The second also has `declarations.yaml`, and must raise no warning or worse. README.md describes the functions that a script defines.
+must never apply. The second also has `declarations.yaml`, and must raise no warning or worse.
+README.md describes the functions that a script defines.
 """
 
 import argparse

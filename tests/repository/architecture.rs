@@ -180,7 +180,7 @@ const RULES: &[Rule] = &[
         words: &["reqwest"],
     },
     Rule {
-        invariant: "only ebpf, capture and memory.rs contain unsafe code",
+        invariant: "only ebpf, capture, memory.rs and the fork of the responder contain unsafe code",
         places: &[
             "detection/src",
             "proto/src",
@@ -198,7 +198,11 @@ const RULES: &[Rule] = &[
             "tests/src",
             "libs",
         ],
-        except: &["node-agent/src/capture", "node-agent/src/memory.rs"],
+        except: &[
+            "node-agent/src/capture",
+            "node-agent/src/memory.rs",
+            "node-agent/src/respond/responder/fork.rs",
+        ],
         words: &["unsafe {", "unsafe fn", "unsafe impl"],
     },
     Rule {

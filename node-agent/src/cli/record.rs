@@ -110,14 +110,19 @@ fn parse_size(text: &str) -> Result<ByteSize, String> {
 
 /// Returns the default rules and the configured rules, because the file may be replayed with
 /// either. The paths that these rules name are resolved while recording, which a replay cannot do.
-fn rule_sets(config: &Config) -> anyhow::Result<[RuleSet; 2]> {
-    let mut default = config.rules.clone();
-    default.files.clear();
+fn rule_sets(config: &Config) -> anyhow::Result<Vec<RuleSet>> {
     let (configured, pulled) = load_rules(config)?;
     if let Err(error) = pulled {
         tracing::warn!("a replay with the pulled rules may lack paths: {error:#}");
     }
-    Ok([rules::load(&default)?.rules, configured.rules])
+
+    let mut sets = vec![configured.rules];
+    if !config.rules.files.is_empty() || config.rules.pull.is_some() {
+        let mut default = config.rules.clone();
+        default.files.clear();
+        sets.push(rules::load(&default)?.rules);
+    }
+    Ok(sets)
 }
 
 /// Returns a flag that SIGINT and SIGTERM set.

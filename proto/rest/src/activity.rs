@@ -4,7 +4,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::string_enum::string_enum;
-use crate::{HostResponse, ResponseTarget};
+use crate::{HostResponse, MissingHost, ResponseTarget};
 
 /// What the origin of an incident did, from its alerts and from the journals of its hosts.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
@@ -194,16 +194,6 @@ pub struct RunningProcess {
     pub id: String,
     /// The targets that its host permits for it.
     pub targets: Vec<ResponseTarget>,
-}
-
-/// A host that could not be asked.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[serde(default)]
-pub struct MissingHost {
-    /// The host.
-    pub hostname: String,
-    /// Why, such as `its agent is offline`.
-    pub reason: String,
 }
 
 /// A search of the journals of all agents.

@@ -116,6 +116,16 @@ pub struct NewAgentToken {
     pub expires_in: Option<String>,
 }
 
+/// A host that could not be asked.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct MissingHost {
+    /// The host.
+    pub hostname: String,
+    /// Why, such as `its agent is offline`.
+    pub reason: String,
+}
+
 /// The request of a host to join the cluster as an agent.
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]

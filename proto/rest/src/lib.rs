@@ -41,10 +41,11 @@ pub use accounts::{
 };
 pub use activity::{
     Activity, ActivityMatch, ActivitySearch, Cleanup, CleanupKind, Command, Indicator,
-    IndicatorKind, MissingHost, NewActivitySearch, RunningProcess, RunningProcesses, SearchedHost,
+    IndicatorKind, NewActivitySearch, RunningProcess, RunningProcesses, SearchedHost,
 };
 pub use agents::{
-    Agent, AgentAdded, AgentState, AgentToken, AgentTokens, Agents, NewAgent, NewAgentToken,
+    Agent, AgentAdded, AgentState, AgentToken, AgentTokens, Agents, MissingHost, NewAgent,
+    NewAgentToken,
 };
 pub use alerts::{
     Alert, Alerts, Duplicate, Group, MatchedRoute, OtherRoute, Outcome, OutcomeKind, Priority,

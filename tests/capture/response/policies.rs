@@ -308,6 +308,50 @@ fn time_from_the_event_to_the_kill_is_measured() {
 }
 
 #[test]
+fn policy_is_a_dry_run_while_its_rule_is_on_trial() {
+    let Some(fleet) = Fleet::start("response-trial", 1) else {
+        return;
+    };
+    let key = fleet.scratch.join("rules.key").display().to_string();
+    let public_key = fleet.ctl(&["rules", "keygen", &key]);
+    let scope = Scope::create("response-trial").unwrap();
+    let node = fleet.node_with("web", 0, scope, |config| {
+        let policies = policy(&["kill"], "process");
+        config["response"] = permitting_all(&fleet.scratch, json!({ "policies": policies }));
+        config["rules"]["public_keys"] = json!([public_key.lines().next().unwrap()]);
+    });
+
+    // Only the rule `Alarm` of the bundle looks at the last argument.
+    let rules = fleet.scratch.write("bundle.yaml", RULES).unwrap();
+    let rules = rules.display().to_string();
+    let pushed = fleet.ctl(&[
+        "rules",
+        "push",
+        &rules,
+        "--signing-key",
+        &key,
+        "--trial",
+        "10m",
+        "--remove-rules",
+    ]);
+    let is_active = || {
+        fleet.run(&node, "/bin/true harmless alarm");
+        let alerts = node.agent.alerts();
+        alerts.iter().any(|it| it["rule"] == "Alarm").then_some(())
+    };
+    wait_for(&pushed, LIMIT, is_active).unwrap();
+
+    let mut program = node.scope.command(Path::new("/usr/bin/perl"));
+    let mut suspect = program.args(["-e", "sleep 100", "alarm"]).spawn().unwrap();
+    let record = wait_for_record(&node.agent, "kill", "would_apply", "perl");
+    assert_eq!(record["response.detail"], "a rule bundle is on trial");
+    assert_eq!(suspect.try_wait().unwrap(), None);
+
+    suspect.kill().unwrap();
+    suspect.wait().unwrap();
+}
+
+#[test]
 fn each_switch_keeps_a_policy_from_its_target() {
     let with_dry_run = json!([{ "rule": "Alarm", "do": ["collect", "kill"] }]);
     let for_others = json!([{ "rule": "Alarm", "when": "not k8s.ns.name = shop", "do": ["collect", "kill"], "dry_run": false }]);

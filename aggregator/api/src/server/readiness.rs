@@ -51,9 +51,11 @@ pub(crate) fn checks(view: &dyn ClusterView) -> Vec<Check> {
 
 /// Returns the reason why the node cannot serve.
 pub(crate) fn fault(view: &dyn ClusterView) -> Option<String> {
+    // A quarantine makes other components fail too, such as `commits`, but `state` is their cause.
     checks(view)
         .into_iter()
-        .find(|check| check.state == State::Fail)
+        .filter(|check| check.state == State::Fail)
+        .min_by_key(|check| check.name != "state")
         .map(|check| check.detail)
 }
 

@@ -1863,6 +1863,7 @@ async fn what_decides_is_not_shown_stale_unless_asked_for() {
 async fn quarantined_node_serves_only_its_status() {
     let server = TestServer::with_alerts(1);
     server.cluster.health.lock().unwrap().quarantine = Some("it differs".to_owned());
+    server.cluster.fail("commits", "entries wait");
     server
         .cluster
         .fail("state", "this node is quarantined: it differs");
@@ -2314,8 +2315,15 @@ async fn wrong_passwords_are_delayed_and_do_not_reveal_who_exists() {
         assert_eq!(wrong, log_in("nobody", "wrong horse battery").await);
     }
 
-    // Now both names must wait, even with the right password.
+    // Now both names must wait, even with the right password. The first delay is one second, which
+    // hashing a password can outlast on a busy machine, so two more failures make it four seconds.
     for name in ["ada", "nobody"] {
+        for _ in 0..2 {
+            while log_in(name, "wrong horse battery").await.0 != StatusCode::UNAUTHORIZED {
+                tokio::time::sleep(std::time::Duration::from_millis(100)).await;
+            }
+        }
+
         let (status, error) = log_in(name, "correct horse battery").await;
         assert_eq!(
             (status, &error["error"]["code"]),

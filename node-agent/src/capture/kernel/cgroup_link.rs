@@ -12,7 +12,7 @@ use nix::errno::Errno;
 ///
 /// aya decides by the version of the kernel whether it creates a link. On a kernel with backports,
 /// such as that of RHEL 8, it would replace the programs of others, and ours would outlive the agent.
-pub(crate) fn create_link(
+pub(super) fn create_link(
     program: &ProgramFd,
     cgroup: &File,
     attach_type: bpf_attach_type,

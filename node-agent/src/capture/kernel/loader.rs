@@ -51,7 +51,7 @@ impl<'a> Loader<'a> {
 }
 
 /// Returns the program with this name, as the type `P`.
-pub(crate) fn find<'a, P>(object: &'a mut Ebpf, name: &str) -> Result<&'a mut P, ProgramError>
+pub(super) fn find<'a, P>(object: &'a mut Ebpf, name: &str) -> Result<&'a mut P, ProgramError>
 where
     &'a mut P: TryFrom<&'a mut Program, Error = ProgramError>,
 {

@@ -11,6 +11,7 @@ mod error;
 mod filter_maps;
 mod freeze;
 mod hooks;
+pub(crate) mod isolation;
 mod kernel_support;
 mod loader;
 mod map_value;
@@ -27,10 +28,8 @@ use aya::maps::{Map, RingBuf};
 use aya::{Btf, Ebpf, EbpfLoader};
 
 pub(crate) use bpf_objects::BpfObjects;
-pub(crate) use cgroup_link::create_link;
 pub use error::OpenError;
 pub use hooks::Attachment;
-pub(crate) use loader::find;
 pub use process_iter::{ProcessIter, ProcessIterError};
 pub use self_protection::SelfProtectionLevel;
 

@@ -6,15 +6,13 @@
 
 use std::fs::{self, DirBuilder, File, OpenOptions};
 use std::io::{self, ErrorKind, Read as _, Write as _};
-use std::os::fd::{AsRawFd as _, OwnedFd, RawFd};
+use std::os::fd::{AsRawFd as _, OwnedFd};
 use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _, OpenOptionsExt as _};
 use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, bail, ensure};
-use nix::sys::signal::{SigHandler, Signal, signal};
-use nix::unistd::{ForkResult, fork};
 use ring::digest::{Context, SHA256};
 use rustix::fs::{Mode, OFlags, ResolveFlags, open, openat, openat2};
 use rustix::net::{RecvFlags, recv};
@@ -22,6 +20,7 @@ use serde::{Deserialize, Serialize};
 use tiercel_detection::event::ProcessKey;
 use tiercel_proto::response::Outcome;
 
+use super::fork::run_in_child;
 use super::ledger::seconds_now;
 use crate::enrich::ip_sockets;
 use crate::helper::{READING, keep_only};
@@ -113,13 +112,6 @@ enum CollectorReport {
     Ended(Verdict),
 }
 
-/// Lets the kernel reap the collectors.
-pub(super) fn reap_collectors() -> io::Result<()> {
-    // SAFETY: ignoring a signal installs no handler.
-    unsafe { signal(Signal::SIGCHLD, SigHandler::SigIgn) }?;
-    Ok(())
-}
-
 impl Evidence {
     pub(super) fn new(directory_of_responder: &Path) -> Self {
         Self {
@@ -137,11 +129,15 @@ impl Evidence {
         ours.set_read_timeout(Some(HEAD_START))
             .map_err(Verdict::failed)?;
 
-        // SAFETY: the responder has one thread, so the child inherits no lock that is held.
-        match unsafe { fork() }.map_err(Verdict::failed)? {
-            ForkResult::Child => self.run_collector(source, &theirs),
-            ForkResult::Parent { .. } => drop(theirs),
-        }
+        // A collector that hangs must not keep an isolation, the lock of the ledger, or the socket to the agent.
+        let kept = [
+            theirs.as_raw_fd(),
+            source.directory.as_raw_fd(),
+            source.executable.as_raw_fd(),
+        ];
+        let collector = |limited| self.run_collector(limited, source, &theirs);
+        run_in_child(&kept, TIMEOUT_SECONDS, collector).map_err(Verdict::failed)?;
+        drop(theirs);
 
         // This returns at the first report of the collector, at its end, or after the timeout.
         recv(&ours, &mut [0], RecvFlags::PEEK).ok();
@@ -191,22 +187,17 @@ impl Evidence {
         Ok(())
     }
 
-    /// The main function of a collector.
-    fn run_collector(&self, source: &Source, responder: &UnixStream) -> ! {
-        let kept = [
-            responder.as_raw_fd(),
-            source.directory.as_raw_fd(),
-            source.executable.as_raw_fd(),
-        ];
-        let result = restrict_collector(&kept).and_then(|()| self.write_case(source, responder));
+    /// The main function of a collector. It collects nothing unless it was `limited` successfully.
+    fn run_collector(&self, limited: io::Result<()>, source: &Source, responder: &UnixStream) {
+        let result = limited
+            .and_then(|()| keep_only(READING))
+            .map_err(anyhow::Error::new)
+            .and_then(|()| self.write_case(source, responder));
 
         let verdict = result.map_or_else(Verdict::failed, |detail| {
             Verdict::new(Outcome::Applied, detail)
         });
         drop(messages::send(responder, &CollectorReport::Ended(verdict)));
-
-        // SAFETY: `_exit` runs no destructor, which would close descriptors a second time.
-        unsafe { libc::_exit(0) }
     }
 
     /// Returns the text for the record: the directory, and the size and hash of each program.
@@ -325,39 +316,6 @@ impl Case {
     }
 }
 
-/// A collector that hangs must not keep an isolation, the lock of the ledger, or the socket to the agent.
-fn restrict_collector(kept: &[RawFd]) -> anyhow::Result<()> {
-    let names = fs::read_dir("/proc/self/fd")?
-        .flatten()
-        .map(|entry| entry.file_name());
-    let open = Vec::from_iter(names.filter_map(|name| name.to_str()?.parse::<RawFd>().ok()));
-    for descriptor in open.into_iter().filter(|it| !kept.contains(it)) {
-        // SAFETY: the owners of these descriptors are neither used nor dropped in this process.
-        unsafe { libc::close(descriptor) };
-    }
-
-    let limit = libc::itimerval {
-        it_interval: libc::timeval {
-            tv_sec: 0,
-            tv_usec: 0,
-        },
-        it_value: libc::timeval {
-            tv_sec: TIMEOUT_SECONDS.into(),
-            tv_usec: 0,
-        },
-    };
-    // SAFETY: `limit` is a complete value, and the old one is not asked for.
-    unsafe {
-        libc::syscall(
-            libc::SYS_setitimer,
-            libc::ITIMER_REAL,
-            &raw const limit,
-            0_usize,
-        )
-    };
-    Ok(keep_only(READING)?)
-}
-
 fn path_of(descriptor: &OwnedFd) -> PathBuf {
     format!("/proc/self/fd/{}", descriptor.as_raw_fd()).into()
 }
@@ -434,4 +392,33 @@ fn copy(file: &File, size: u64, to: &Path) -> anyhow::Result<String> {
         "{copied} bytes, SHA-256 {}",
         hex::encode(hash.finish())
     ))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::SystemTime;
+
+    use super::*;
+
+    #[test]
+    fn evidence_is_deleted_after_two_weeks() {
+        let directory = tempfile::tempdir().unwrap();
+        let mut evidence = Evidence::new(directory.path());
+        let [young, old] = [13, 15].map(|days| {
+            let case = evidence.directory.join(days.to_string());
+            fs::create_dir_all(&case).unwrap();
+            create(&case.join("program")).unwrap();
+            let collected_at = SystemTime::now() - Duration::from_hours(days * 24);
+            File::open(&case)
+                .unwrap()
+                .set_modified(collected_at)
+                .unwrap();
+            case
+        });
+
+        evidence.delete_old();
+
+        assert!(young.exists());
+        assert!(!old.exists());
+    }
 }

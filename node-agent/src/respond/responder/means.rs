@@ -9,10 +9,10 @@ use tiercel_proto::response::{Action, Outcome};
 
 use super::cgroups::{Cgroup, CgroupRoot};
 use super::evidence::Source;
-use super::isolation::{Isolation, Links};
 use super::processes::{Processes, identify};
 use super::protection::{self, OwnPids};
 use crate::capture::kernel::ProcessIter;
+use crate::capture::kernel::isolation::{Isolation, Links};
 use crate::config::{Protect, ResponderSettings};
 use crate::host_files::has_host_pids;
 use crate::respond::messages::{Instance, Reach, Request, Subject, Verdict};

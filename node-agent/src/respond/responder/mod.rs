@@ -8,7 +8,7 @@
 mod cgroups;
 mod checks;
 mod evidence;
-mod isolation;
+mod fork;
 mod ledger;
 mod local;
 mod means;
@@ -26,7 +26,6 @@ use tiercel_proto::response::{Action, Outcome, Record};
 
 use self::checks::Checks;
 use self::evidence::{Collection, Evidence};
-use self::isolation::Links;
 use self::ledger::{Active, Ledger};
 pub(super) use self::local::undo_abandoned;
 pub(crate) use self::local::undo_leftovers;
@@ -36,6 +35,7 @@ use self::means::{Means, Plan};
 use super::messages::{
     self, Cause, Command, Decision, Entry, Greeting, ReplyNumber, Report, Request, Status, Verdict,
 };
+use crate::capture::kernel::isolation::Links;
 use crate::clock::boot_ns;
 use crate::config::ResponderSettings;
 use crate::helper::{READING, become_child, keep_only};
@@ -74,6 +74,8 @@ pub fn serve() -> anyhow::Result<()> {
     // However the connection ends, nothing stays paused.
     let result = responder.run();
     responder.undo_all("the agent has stopped");
+    // The offenders since the last tick are not saved yet.
+    responder.ledger.maintain();
     Ok(result?)
 }
 
@@ -107,7 +109,7 @@ impl Responder {
         let means = Means::open(&settings);
 
         keep_only(needed_capabilities(&settings)?)?;
-        evidence::reap_collectors()?;
+        fork::reap_children()?;
         seccomp::restrict_responder()?;
         memory::release_free();
         memory::release_startup_code();

@@ -1,4 +1,4 @@
-//! Attaches the programs of `isolation.bpf.c` to cgroups.
+//! Attaches the programs of `isolation.bpf.c` to cgroups, for the responder.
 
 use std::fs::File;
 use std::net::IpAddr;
@@ -10,7 +10,8 @@ use aya::maps::lpm_trie::{Key, LpmTrie};
 use aya::programs::CgroupSkb;
 use aya_obj::generated::bpf_attach_type;
 
-use crate::capture::kernel::{create_link, find};
+use super::cgroup_link::create_link;
+use super::loader::find;
 
 const PROGRAMS: [(&str, bpf_attach_type); 2] = [
     ("isolate_egress", bpf_attach_type::BPF_CGROUP_INET_EGRESS),
@@ -21,14 +22,14 @@ const PROGRAMS: [(&str, bpf_attach_type); 2] = [
 const MAPPING_BITS: u32 = 96;
 
 /// An isolation lasts while these descriptors are open, so it cannot outlive the responder.
-pub(super) type Links = Vec<OwnedFd>;
+pub(crate) type Links = Vec<OwnedFd>;
 
 /// The loaded programs.
 #[derive(Debug)]
-pub(super) struct Isolation(Ebpf);
+pub(crate) struct Isolation(Ebpf);
 
 impl Isolation {
-    pub(super) fn load(allowed_networks: &[(IpAddr, u8)]) -> anyhow::Result<Self> {
+    pub(crate) fn load(allowed_networks: &[(IpAddr, u8)]) -> anyhow::Result<Self> {
         let mut object = Ebpf::load(tiercel_ebpf::ISOLATION.portable())?;
 
         let map = object
@@ -52,7 +53,7 @@ impl Isolation {
         Ok(Self(object))
     }
 
-    pub(super) fn attach(&mut self, cgroup: &File) -> anyhow::Result<Links> {
+    pub(crate) fn attach(&mut self, cgroup: &File) -> anyhow::Result<Links> {
         let mut links = Vec::new();
         for (name, attach_type) in PROGRAMS {
             let program = find::<CgroupSkb>(&mut self.0, name)?;
