@@ -313,7 +313,11 @@ test("agents have a trend and are exported", async () => {
 test("an admin sees the agents of each node, and adds a node", async () => {
   const admin = await openPage(browser);
   await logIn(admin, "operator");
-  await admin.getByRole("link", { name: "Cluster", exact: true }).click();
+  // The link has a badge if a component is degraded, as the disk of a busy machine can be.
+  await admin
+    .getByRole("navigation", { name: "Pages" })
+    .getByRole("link", { name: /^Cluster/ })
+    .click();
   await admin.getByRole("button", { name: "Add node" }).click();
   expect((await admin.locator("td:nth-last-child(2)").allInnerTexts()).sort()).toEqual([
     "0",
