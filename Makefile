@@ -10,7 +10,7 @@ CARGO ?= cargo
 # Programs for operators.
 PROGRAM_NAMES := tiercel-agent tiercel-aggregator tiercel-certs tiercelctl
 PROGRAMS := $(addprefix -p ,$(PROGRAM_NAMES))
-# Data for the tests of compatibility with Falco: see docs/compatibility-data.md.
+# Data for the tests of compatibility with Falco: see docs/reference/compatibility-data.md.
 export TIERCEL_COMPAT_DIR ?= $(abspath $(firstword $(wildcard ../shared/data) .compat-data))
 # Profile of benchmarks and the simulation. Published figures are those of `release`, which takes much longer to build.
 PROFILE ?= measure
@@ -40,6 +40,12 @@ docs: ## build the documentation as a book in target/book
 	@dev/setup.sh docs
 	PATH="$$PATH:.tools/mdbook/bin" mdbook build docs
 
+.PHONY: reference
+reference: ## write the generated pages of docs/reference, after UPDATE_EXPECT=1 has updated the schemas
+	@dev/setup.sh test
+	$(CARGO) build --locked $(PROGRAMS)
+	PATH="$(CURDIR)/target/debug:$$PATH" .tools/bin/python3 -B dev/docs/reference.py
+
 packages: ## create deb and rpm packages, archives, images and the chart in target/packages; the agent's image gets RULES/*.yaml
 	@dev/setup.sh packages
 	deploy/packages/compile.sh $$(dpkg --print-architecture) $(PROGRAM_NAMES)
@@ -47,7 +53,7 @@ packages: ## create deb and rpm packages, archives, images and the chart in targ
 
 .PHONY: release release-programs test-release check-workflows
 release: ## create the same for x86-64 and arm64 in target/dist, for REGISTRY and signed with COSIGN_KEY; uploads nothing
-	@: $${REGISTRY:?see docs/releases.md} $${COSIGN_KEY:?see docs/releases.md}
+	@: $${REGISTRY:?see docs/tasks/releases.md} $${COSIGN_KEY:?see docs/tasks/releases.md}
 	@$(MAKE) --no-print-directory release-programs
 	@deploy/packages/release.sh "$$REGISTRY"
 
@@ -110,8 +116,10 @@ test-unit: ## run the unit tests: needs no root and no servers, and installs not
 	  --no-fail-fast --quiet -- --skip _with_server
 	@$(if $(HAS_CLANG),,echo 'SKIPPED: the tests of the agent, whose BPF programs need the packages clang and libbpf-dev')
 
-test-packages: ## test the results of `make packages` in containers of Debian 12 and 11 with systemd, and with Docker Compose (as root)
+test-packages: ## test the results of `make packages` with the tutorials, in containers of Debian 12 and 11 with systemd, and with Docker Compose (as root)
 	@dev/setup.sh test-packages
+	@dev/setup.sh lab
+	@dev/packages/test-tutorials.sh
 	@dev/packages/test.sh
 	@dev/packages/test-debian-11.sh
 	@dev/packages/test-images.sh

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Downloads the public part of the data for the tests of compatibility with Falco to .compat-data:
-# see docs/compatibility-data.md.
+# see docs/reference/compatibility-data.md.
 # Git checks each file against the ID of its commit.
 set -euo pipefail
 cd "$(dirname "$0")/.."

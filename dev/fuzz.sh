@@ -24,7 +24,7 @@ seed() { # seed TARGET CORPUS
     # The example of each kind of receiver.
     awk -v corpus="$2" '/^```$/ { file = "" } file { print >file }
       /^```yaml/ { file = corpus "/" NR; print "route: {receiver: example}\nreceivers:" >file }' \
-      "$root/docs/receivers.md"
+      "$root/docs/reference/receivers.md"
   fi
   [ -d "$data" ] || return 0
   case $1 in

@@ -6,7 +6,7 @@ set -euo pipefail
 
 readonly purpose=${1:-build}
 readonly rust_minimum=1.95
-tools=$(realpath -m "$(dirname "$0")/../.tools")
+tools=$(cd "$(dirname "$0")/.." && pwd -P)/.tools
 readonly tools
 
 say() { printf 'setup: %s\n' "$*"; }
@@ -14,6 +14,9 @@ fail() {
   printf 'setup: %s\n' "$*" >&2
   exit 1
 }
+
+[ "$(uname)" = Linux ] || fail "Tiercel is built on Linux, and runs there. Start a virtual machine with Debian or Ubuntu, \
+such as with Lima (\`brew install lima; limactl start; lima\`), and repeat the command in a clone inside it."
 
 as_root() {
   if [ "$(id -u)" -eq 0 ]; then "$@"; elif command -v sudo >/dev/null; then sudo "$@"; else
@@ -192,9 +195,21 @@ need_packages() {
   fi
 }
 
+# Tells the user of another distribution what to install. Only the packages for building are translated.
+how_to_install() {
+  local names=" ${missing[*]} "
+  names=${names/ CLANG / clang llvm }
+  if [ "$purpose" = build ] && command -v dnf >/dev/null; then
+    names=${names/ build-essential / gcc }
+    echo "run \`sudo dnf install${names/ libbpf-dev / libbpf-devel }\`, and repeat the command" | sed 's/ `,/`,/'
+  else
+    echo "install what Debian calls${names}with your package manager, and repeat the command"
+  fi
+}
+
 install_packages() {
   [ ${#missing[@]} -eq 0 ] && return 0
-  command -v apt-get >/dev/null || fail "missing: ${missing[*]}; install these packages manually (only apt-get is supported)"
+  command -v apt-get >/dev/null || fail "$(how_to_install)"
   update_package_lists
   local packages=() package candidate
   for package in "${missing[@]}"; do

@@ -1,6 +1,6 @@
 # Tests each change with `make test`. Each night and for a tag, it runs `make test-all` and the mutants.
 # Each night it also runs `make test-kernels`.
-# For a tag vVERSION, it then creates, tests and publishes a release: see docs/releases.md.
+# For a tag vVERSION, it then creates, tests and publishes a release: see docs/tasks/releases.md.
 name: CI
 
 on:

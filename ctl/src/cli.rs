@@ -22,6 +22,7 @@ Examples:
   tiercelctl activity search evil.example
   tiercelctl silence add 'rule = Read sensitive file' 'proc.name = backup' --duration 2h --comment 'nightly backup'
   tiercelctl route test 7pSo2b9TNg1cedavCe7z-7-1-42
+  tiercelctl receiver add chat slack --secret url --priority error
   tiercelctl agents list --state offline
   tiercelctl agents token create | ssh root@web-2 sh
   tiercelctl rules push rules.d --builtin --signing-key rules.key --canary canary=true --wait
@@ -29,7 +30,7 @@ Examples:
   tiercelctl user add ada --role analyst
   tiercelctl token create ci --user ada --expires-in 30days > token
   tiercelctl --server https://aggregator-2:2802 cluster status
-  tiercelctl cluster add aggregator-4 --raft four:5051 --ingest four:5050 > token
+  tiercelctl cluster add aggregator-4.example.org | ssh root@aggregator-4.example.org sh
   tiercelctl cluster replace aggregator-1 --with aggregator-4 --wait --timeout 10m
 
 Command groups can be written in singular or plural: `agent list`, `agents list`.";
@@ -67,7 +68,7 @@ enum Command {
     /// Show and change the members of the cluster; back up its state.
     #[command(subcommand, alias = "clusters")]
     Cluster(cluster::ClusterCommand),
-    /// List and test receivers, and retry their notifications.
+    /// Add, list and test receivers, and retry their notifications.
     #[command(subcommand, alias = "receivers")]
     Receiver(receivers::ReceiverCommand),
     /// Revoke client certificates.
@@ -115,7 +116,7 @@ impl Cli {
     /// Runs the subcommand. Those that get `connection` instead of a client create the client
     /// themselves, because some of their commands need no server.
     pub(crate) async fn run(&self) -> anyhow::Result<()> {
-        let connection = &self.connection;
+        let connection = &self.connection.clone().or_that_of_member();
         let client = || Client::new(connection);
         let output = &mut Output::new(self.output);
         match &self.command {

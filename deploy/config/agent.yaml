@@ -11,14 +11,14 @@ rules:
   # files: [/etc/tiercel/rules.d]   # your own files or directories
   skip_missing: false               # run without files that do not exist, and report them
   builtin: true                     # false: only `files` and `pull`, as in Falco
-  # pull: {artifacts: ["falco-rules:5"], interval: 168h}    # rules from a registry, see docs/fleet-rules.md
+  # pull: {artifacts: ["falco-rules:5"], interval: 168h}    # rules from a registry, see docs/tasks/fleet-rules.md
   switches: []                      # such as [{disable: {tag: network}}, {enable: {rule: "Sensitive file *"}}]
   append_output: []                 # such as [{source: syscall, text: "cwd=%proc.cwd", fields: [proc.exepath]}]
   matching: first                   # first: one alert per event, as in Falco; all: one per matching rule
   minimum_priority: debug
   watch: true                       # reload when a file changes; SIGHUP reloads too
   # threads: 2                      # threads that evaluate rules; default: one per core, at most 4
-  public_keys: []                   # accept rule bundles with these signers, see docs/fleet-rules.md
+  public_keys: []                   # accept rule bundles with these signers, see docs/tasks/fleet-rules.md
 
 capture:
   source: kernel                    # recording: replay the capture file in `recording`
@@ -29,19 +29,19 @@ capture:
   event_drops: {actions: [log, alert], threshold: 0, rate: 0.1, max_burst: 1}
   # scope: {cgroup: /sys/fs/cgroup/system.slice}    # capture only a part of the machine; or {process_tree: PID}
 
-# DNS queries and answers of all processes, and the names of addresses, see docs/dns.md.
+# DNS queries and answers of all processes, and the names of addresses, see docs/tasks/dns.md.
 dns:
   capture: true
   resolvers: []                     # servers whose answers may name an address, besides those in resolv.conf
   resolve_names_in_rules: false     # also resolve the names in rules, as Falco does
 
-# Hashes of programs, and lists of known addresses, domains and hashes, see docs/indicators.md.
+# Hashes of programs, and lists of known addresses, domains and hashes, see docs/tasks/indicators.md.
 hashes:
   alert_timeout: 500ms              # how long an alert from warning up may wait for its hashes; 0s: no hashes
 indicators:
   files: [/etc/tiercel/indicators.d]
 
-# The record of commands, connections, domains and written files, see docs/journal.md.
+# The record of commands, connections, domains and written files, see docs/tasks/journal.md.
 journal:
   enabled: true                     # it is only kept with aggregators or a json_file
   max_size: 128MiB
@@ -49,7 +49,7 @@ journal:
   # directory: /var/lib/tiercel/spool/journal
   # json_file: /var/log/tiercel/journal.jsonl   # also write each entry as a line of JSON, for a SIEM
 
-# Kills, pauses and isolates what has alerted. It is off without this section, see docs/response.md.
+# Kills, pauses and isolates what has alerted. It is off without this section, see docs/tasks/response.md.
 # response:
 #   mode: dry_run                   # enforce: really act
 #   actions: [collect, kill, pause, isolate]
@@ -73,7 +73,7 @@ containers:
     # token_file: /var/run/secrets/kubernetes.io/serviceaccount/token
     # node: node-7                  # name of the node in Kubernetes; default: node.name
 
-# Passwords and tokens in alerts are masked, see docs/redaction.md.
+# Passwords and tokens in alerts are masked, see docs/tasks/redaction.md.
 redaction:
   enabled: true
   patterns: []                      # regular expressions for further secrets, such as ['--pin[ =](\d+)']

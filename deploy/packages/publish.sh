@@ -12,7 +12,7 @@ source deploy/packages/common.sh
 is_plain=false is_tls=true
 if [ "${1:-}" = --plain-http ]; then is_plain=true is_tls=false && shift; fi
 readonly registry=${1:?usage: publish.sh [--plain-http] REGISTRY [DIRECTORY]} \
-  release=${2:-target/dist} key=${COSIGN_KEY:?see docs/releases.md}
+  release=${2:-target/dist} key=${COSIGN_KEY:?see docs/tasks/releases.md}
 
 # sign REPOSITORY DIGEST: not by tag, which somebody else could have moved since the push
 sign() {

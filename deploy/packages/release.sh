@@ -11,7 +11,7 @@ cd "$(dirname "$0")/../.."
 source deploy/packages/common.sh
 
 readonly registry=${1:?usage: release.sh REGISTRY [AMD64_PROGRAMS ARM64_PROGRAMS]} \
-  key=${COSIGN_KEY:?see docs/releases.md}
+  key=${COSIGN_KEY:?see docs/tasks/releases.md}
 declare -rA programs=([amd64]=${2:-target/x86_64-unknown-linux-gnu/release}
   [arm64]=${3:-target/aarch64-unknown-linux-gnu/release})
 readonly out=target/dist work=target/dist/work

@@ -1,4 +1,4 @@
-# What is automation at your site. All four lists are empty. Fill them in a file of your own, as docs/automation.md shows:
+# What is automation at your site. All four lists are empty. Fill them in a file of your own, as docs/tasks/automation.md shows:
 #
 #   - list: automation_accounts
 #     items: [ansible, deploy]

@@ -1,4 +1,4 @@
-# Matches in the lists of indicators that the operator provides: see docs/indicators.md. Without lists, these rules never
+# Matches in the lists of indicators that the operator provides: see docs/tasks/indicators.md. Without lists, these rules never
 # match. They come first, because a list says more about an event than a general rule does.
 
 - macro: expected_indicator

@@ -20,13 +20,13 @@
     Password hashes, sudo policy or private keys were read by a program that neither checks logins nor manages accounts.
     Attackers do this to gain further access. Process names are accepted only for programs in directories that only root
     can write to.
-    False positives: backups and audits. Declare them as docs/automation.md describes, or add them to
+    False positives: backups and audits. Declare them as docs/tasks/automation.md describes, or add them to
     allowed_sensitive_file_reader.
     What to do: check the parent processes and the login user. If a person or a script has read /etc/shadow, treat all
     its password hashes as compromised.
   condition: >
     file_opened_to_read
-    and (fd.name in (secret_files) or fd.name pmatch (secret_directories) or (fd.name glob '/etc/tiercel/*.key' and not proc.name startswith tiercel)
+    and (fd.name in (secret_files) or fd.name pmatch (secret_directories) or (fd.name glob '/etc/tiercel/*.key' and not (proc.name startswith tiercel and is_genuine))
          or (fd.name glob '/etc/ssh/ssh_host_*_key' and not (proc.name in (ssh-keygen, ssh-keysign) and is_genuine)))
     and not is_account_reader
     and not is_key_reader
@@ -50,6 +50,7 @@
       - {evt.type: openat, evt.is_open_read: true, fd.typechar: f, fd.name: /etc/shadow, proc.name: sshd, proc.exepath: /var/lib/rancher/k3s/data/sshd, container.id: 3ad7b26ded6d}
       - {evt.type: openat, evt.is_open_read: true, fd.typechar: f, fd.name: /etc/shadow, proc.name: sshd, proc.exepath: /home/kubernetes/bin/sshd, user.uid: 1000}
       - {evt.type: openat, evt.is_open_read: true, fd.typechar: f, fd.name: /etc/tiercel/certs/agent-web-1.key, proc.name: cat}
+      - {evt.type: openat, evt.is_open_read: true, fd.typechar: f, fd.name: /etc/tiercel/certs/ca.key, proc.name: tiercelctl, proc.exepath: /tmp/tiercelctl}
       - {evt.type: openat, evt.is_open_read: true, fd.typechar: f, fd.name: /etc/shadow, proc.name: runc, proc.exepath: /usr/bin/python3.11}
     quiet:
       - {evt.type: openat, evt.is_open_read: true, fd.typechar: f, fd.name: /etc/shadow, proc.name: sshd, proc.exepath: /usr/sbin/sshd}

@@ -618,6 +618,7 @@
     and not run_by_administration
     and not is_container_runtime
     and not is_agent
+    and not (proc.exepath = /usr/bin/tiercel-aggregator and fs.path.written pmatch (/etc/tiercel/certs, /etc/tiercel/admin, /etc/tiercel/aggregator.yaml))
     and not is_service_launcher
     and not run_by_image_builder
     and not (container_is_starting and not fs.path.written pmatch (/etc/ssh, /etc/pam.d, /etc/security) and not fs.path.written glob '/etc/ld[.-]*')
@@ -630,6 +631,7 @@
     fires:
       - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, fs.path.written: /etc/hosts, proc.name: tee, proc.exepath: /usr/bin/tee}
       - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, fs.path.written: /etc/resolv.conf, proc.name: dhclient, proc.exepath: /tmp/dhclient}
+      - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, fs.path.written: /etc/hosts, proc.exepath: /usr/bin/tiercel-aggregator}
       - {evt.type: renameat2, fs.path.written: /etc/hosts, proc.name: mv}
       - {evt.type: linkat, fs.path.written: /etc/hosts, proc.name: ln}
       - {evt.type: symlinkat, fs.path.written: /etc/hosts, proc.name: ln}
@@ -643,6 +645,7 @@
       - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, fs.path.written: /etc/app.conf, proc.aexepath: /usr/bin/buildah}
       - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, fs.path.written: /etc/.pwd.lock, proc.name: '9', proc.exepath: /usr/lib/systemd/systemd-executor, proc.pexepath: /usr/lib/systemd/systemd, proc.aname: systemd}
       - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, fs.path.written: /etc/resolv.conf, proc.name: dhclient, proc.exepath: /usr/sbin/dhclient}
+      - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, fs.path.written: /etc/tiercel/certs/member.key, proc.exepath: /usr/bin/tiercel-aggregator}
       - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, fs.path.written: /etc/hosts, proc.name: bash, proc.exepath: /usr/bin/bash, proc.aexepath: /usr/bin/dpkg}
       - {evt.type: openat, evt.is_open_read: true, fd.typechar: f, fd.name: /etc/hosts, proc.name: tee, proc.exepath: /usr/bin/tee}
       - {evt.type: renameat, fs.path.written: /etc/ssl/certs/ca-certificates.crt, proc.name: mv, proc.pname: update-ca-certi}

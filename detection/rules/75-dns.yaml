@@ -1,4 +1,4 @@
-# What processes ask for in DNS: see docs/dns.md. The rules look at queries, because an intruder needs no answer to
+# What processes ask for in DNS: see docs/tasks/dns.md. The rules look at queries, because an intruder needs no answer to
 # send data, and a blocked name gets none.
 
 - list: resolver_programs

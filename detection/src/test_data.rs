@@ -1,4 +1,4 @@
-//! Test cases and rule files of other projects: see `docs/compatibility-data.md`.
+//! Test cases and rule files of other projects: see `docs/reference/compatibility-data.md`.
 
 use std::path::PathBuf;
 

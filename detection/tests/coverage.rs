@@ -1,4 +1,4 @@
-//! Generates `docs/coverage.md` from the default rules. Run with `UPDATE_EXPECT=1` after changing
+//! Generates `docs/reference/coverage.md` from the default rules. Run with `UPDATE_EXPECT=1` after changing
 //! them.
 
 use std::collections::BTreeMap;
@@ -40,7 +40,7 @@ The default rules first missed a search for `.aws/credentials`, and were correct
 before it becomes interactive. Of 4 harmless tests of the event-generator, one raises a notice.
 
 `make test-workloads` runs 21 kinds of ordinary work with real tools, such as Ansible, certbot, restic and PostgreSQL. None of them
-raises an error, and none raises a warning once [automation is declared](automation.md).
+raises an error, and none raises a warning once [automation is declared](../tasks/automation.md).
 
 Other software can still raise false alarms. These were not run, but the conditions of the rules suggest that they do: the state transfer
 of Galera, WAL-G behind `envdir`, kube-proxy with IPVS, `lxc-attach`, vsftpd in a container, EC2 Instance Connect, and SSSD with Kerberos.
@@ -100,5 +100,5 @@ fn coverage_page_is_up_to_date() {
         )
         .unwrap();
     }
-    expect_test::expect_file!["../../docs/coverage.md"].assert_eq(&page);
+    expect_test::expect_file!["../../docs/reference/coverage.md"].assert_eq(&page);
 }

@@ -76,9 +76,10 @@ choose_scope() {
 
 start_agent() {
   choose_scope
-  local capture="source: kernel" reason
-  if [ -n "${TIERCEL_DEMO_REPLAY:-}" ] || ! reason=$("$bin/tiercel-agent" doctor 2>&1); then
-    say "Replaying a capture file instead of loading BPF programs: ${reason:-TIERCEL_DEMO_REPLAY is set}"
+  local capture="source: kernel"
+  if [ -n "${TIERCEL_DEMO_REPLAY:-}" ] || ! "$bin/tiercel-agent" doctor >"$demo/log/doctor.log" 2>&1; then
+    say "The agent replays a recorded attack. To watch a live one, it needs root and a kernel with BTF."
+    [ -n "${TIERCEL_DEMO_REPLAY:-}" ] || say "$demo/log/doctor.log says what is missing."
     capture="source: recording"$'\n'"  recording: $root/dev/demo/demo.tcap"
     scope=
   fi
@@ -186,8 +187,6 @@ export TIERCEL_SERVER=https://localhost:$api_port TIERCEL_CA=$demo/certs/ca.pem 
 export TIERCEL_CERT=$demo/certs/client-operator.pem TIERCEL_KEY=$demo/certs/client-operator.key
 SH
   say "Try \`source $demo/env; tiercelctl incidents queue\`. \`make demo-stop\` stops both programs."
-  say
-  alerts | jq -r 'first.output'
   say
   # shellcheck disable=SC1091 # written above
   (source "$demo/env" && tiercelctl incidents show "$id")

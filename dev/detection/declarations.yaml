@@ -1,4 +1,4 @@
-# The automation of the workloads, declared as docs/automation.md describes.
+# The automation of the workloads, declared as docs/tasks/automation.md describes.
 
 - list: automation_accounts
   items: [ansible]

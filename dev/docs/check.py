@@ -10,7 +10,7 @@ from pathlib import Path
 ROOT = Path(__file__).resolve().parents[2]
 BLOCK = re.compile(r"^```(\w*) ?(\S*).*?\n(.*?)^```$", re.M | re.S)
 COMMAND = re.compile(r"(?:^|[|;(] *|-- )(tiercelctl|tiercel-(?:agent|aggregator|certs)) ([^|;#()\n]*)", re.M)
-MARKS = ["", "test", "test-packages", "test-images", "test-release", "test-cluster"]
+MARKS = ["", "test", "test-hosts", "test-packages", "test-images", "test-release", "test-cluster"]
 FILES = subprocess.check_output(["git", "ls-files", "--cached", "--others", "--exclude-standard"], cwd=ROOT, text=True).splitlines()
 TOP_FOLDERS = {file.split("/")[0] for file in FILES if "/" in file}
 
@@ -70,7 +70,7 @@ def errors(file):
 
 
 contents = ROOT / "docs/SUMMARY.md"
-chapters = sorted(set(ROOT.glob("docs/*.md")) - {contents})
-failures = [f"{file.name}: missing in SUMMARY.md" for file in chapters if f"({file.name})" not in contents.read_text()]
+chapters = [file.removeprefix("docs/") for file in FILES if re.fullmatch(r"docs/(?!decisions/|SUMMARY).*\.md", file)]
+failures = [f"{file}: missing in SUMMARY.md" for file in chapters if f"({file})" not in contents.read_text()]
 failures += [f"{file}: {error}" for file in FILES if file.endswith(".md") for error in errors(ROOT / file)]
 sys.exit("\n".join(failures) or None)

@@ -18,6 +18,7 @@ start_aggregator() {
 data_dir: $PWD/data
 tls: {ca_file: $ca/ca.pem, cert_file: $ca/aggregator-one.pem, key_file: $ca/aggregator-one.key}
 listen: {ingest: 127.0.0.1:5050, raft: 127.0.0.1:5051}
+cluster: {bootstrap: true}
 route: {receiver: log}
 receivers: [{name: log, stdout: {}}]
 END
@@ -43,6 +44,7 @@ scratch=$(mktemp -d)
 trap 'jobs -p | xargs -r kill; wait; rm -rf "$scratch"' EXIT
 cd "$scratch"
 python3 "$root/dev/docs/check.py"
+"$root/.tools/bin/python3" -B "$root/dev/docs/reference.py" --check
 if command -v mdbook >/dev/null; then
   mdbook build "$root/docs" --dest-dir "$scratch/book"
 else

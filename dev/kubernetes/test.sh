@@ -26,7 +26,7 @@ helm() {
 
 # follow CHAPTER [TEXT]: runs the commands of a chapter, in the namespace of the test
 follow() {
-  run_documented <(sed -E "s/(-n|namespace) tiercel\b/\1 $namespace/" "$root/docs/$1.md") \
+  run_documented <(sed -E "s/(-n|namespace) tiercel\b/\1 $namespace/" "$root"/docs/*/"$1.md") \
     test-cluster "${2:-}"
 }
 
@@ -260,7 +260,7 @@ test_release() {
   start_registry
   cosign generate-key-pair
   published=$(on_node "$root/deploy/packages/publish.sh" --plain-http "$REGISTRY")
-  run_documented "$root/docs/releases.md" test-release 'cosign verify --key'
+  run_documented "$root/docs/tasks/releases.md" test-release 'cosign verify --key'
   helm install tiercel tiercel@*.tgz -n "$namespace" --create-namespace \
     --set "images.registry=$REGISTRY" --wait "${install_arguments[@]}"
   alert released

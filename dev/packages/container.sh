@@ -41,11 +41,9 @@ start() { # start DEBIAN_RELEASE FILE...
 
 # Runs a command in the container.
 inside() {
-  local init ca=/root/tiercel-ca
+  local init
   init=$(pgrep -P "$container")
-  nsenter -t "$init" -a -r -w env -i PATH=/usr/sbin:/usr/bin:/sbin:/bin \
-    TIERCEL_SERVER=https://aggregator-1.example.org:2802 \
-    TIERCEL_CA=$ca/ca.pem TIERCEL_CERT=$ca/client-admin.pem TIERCEL_KEY=$ca/client-admin.key "$@"
+  nsenter -t "$init" -a -r -w env -i PATH=/usr/sbin:/usr/bin:/sbin:/bin "$@"
 }
 
 expect() { wait_until 120 "$@" || fail "no success within 2 minutes: $*"; }

@@ -43,7 +43,7 @@ start_docker
 echo "services: {agent: {environment: {TIERCEL_AGENT__CAPTURE__SCOPE__PROCESS_TREE: $daemon}}}" \
   >compose/compose.override.yaml
 can_grant_sys_resource || sed -i '/cap_add:/ s/, SYS_RESOURCE//' compose/compose.yaml
-run_documented "$root/docs/install.md" test-images >/dev/null
+run_documented "$root/docs/tasks/install.md" test-images >/dev/null
 image=$(docker images --format '{{.Repository}}:{{.Tag}}' localhost/tiercel-agent)
 wait_until 120 is_detected || {
   compose logs --tail 20 | grep -v '#link='

@@ -41,7 +41,7 @@ test_files() (
   step 'checksums and their signature'
   cp -rs "$release" files
   cd files
-  run_documented "$root/docs/releases.md" test-release verify-blob
+  run_documented "$root/docs/tasks/releases.md" test-release verify-blob
   same 'files without a checksum' 'SHA256SUMS SHA256SUMS.sigstore.json cosign.pub' \
     "$(find . ! -type d -printf '%P\n' | grep -vxFf <(cut -c 67- SHA256SUMS) | LC_ALL=C sort |
       xargs)"
@@ -56,7 +56,7 @@ test_registry() {
   step 'signatures in the registry'
   local repository
   "$root/deploy/packages/publish.sh" --plain-http "$REGISTRY" | tee published
-  run_documented "$root/docs/releases.md" test-release 'cosign verify --key'
+  run_documented "$root/docs/tasks/releases.md" test-release 'cosign verify --key'
   cosign generate-key-pair --output-key-prefix other 2>/dev/null
   for repository in tiercel-agent tiercel-aggregator charts/tiercel; do
     refused 'no matching|accepted signatures do not match' verify \

@@ -11,7 +11,7 @@ source dev/packages/container.sh
 # that `ssh` connects to
 follow() {
   local commands
-  commands=$(documented "docs/$1.md" test-packages "${2:-}")
+  commands=$(documented docs/*/"$1.md" test-packages "${2:-}")
   inside bash -eo pipefail -c "cd /root; ssh() { \"\${@:2}\"; }; $commands"
 }
 
@@ -21,8 +21,8 @@ has_alert() { inside tiercelctl alerts list --rule 'Sensitive file read*' | grep
 start bookworm target/packages/*
 say 'install'
 follow air-gapped
-follow install 'tiercel-certs init'
-follow install 'apt install ./tiercel-agent'
+inside sh -c 'apt install /root/tiercel*.deb'
+inside tiercel-aggregator init --address aggregator-1.example.org >/dev/null
 expect inside tiercelctl agents list
 
 say 'join'
@@ -73,7 +73,7 @@ inside systemd-run --quiet --wait -p StandardOutput=null tail -n 1 /etc/shadow
 expect has_alert 'tail -n 1 /etc/shadow'
 
 say 'purge'
-inside sh -c 'dpkg --purge tiercel-agent tiercel-aggregator tiercelctl; rm -rf /etc/tiercel /var/backups/tiercel /root/tiercel-ca /etc/systemd/system/tiercel-agent.service.d' >/dev/null
+inside sh -c 'dpkg --purge tiercel-agent tiercel-aggregator tiercelctl; rm -rf /var/backups/tiercel /etc/systemd/system/tiercel-agent.service.d' >/dev/null
 left=$(inside find / -xdev -name '*tiercel*' -not -path '/root/*' -not -path '/var/lib/dpkg/*' \
   -not -path '/proc/*')
 [ -z "$left" ] || fail "files are left: $left"

@@ -46,3 +46,19 @@ fn no_alert_is_lost_during_the_life_cycle() {
         .expect("the script prints a summary");
     println!("{}", text[summary_start..].trim_end());
 }
+
+/// The steps and their checks are in `dev/lifecycle/setup.sh`.
+#[test]
+fn three_hosts_are_set_up_without_an_editor() {
+    if !nix::unistd::geteuid().is_root() {
+        return skip("the set-up of three hosts", "it needs root");
+    }
+    let programs = binary("tiercel-aggregator").unwrap();
+    let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("../dev/lifecycle/setup.sh");
+    let mut command = Command::new(script);
+    command.env("TIERCEL_BIN_DIR", programs.parent().unwrap());
+
+    let output = run_bounded(&mut command, Duration::from_secs(540)).unwrap();
+    let text = String::from_utf8_lossy(&output.stdout) + String::from_utf8_lossy(&output.stderr);
+    assert!(output.status.success(), "{text}");
+}

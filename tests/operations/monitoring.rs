@@ -71,7 +71,7 @@ fn missing(page: &str, [named, increasing]: &[BTreeSet<String>; 2]) -> Vec<Strin
 
 /// This is about the Prometheus alerts that we ship in `deploy/prometheus`, which `directory`
 /// returns. Their test cases must pass, and each alert needs a test case, a section in
-/// `docs/alerts.md`, and a link to that section.
+/// `docs/reference/alerts.md`, and a link to that section.
 #[test]
 fn every_alert_has_a_test_case_and_a_runbook() {
     let mut promtool = Command::new("promtool");
@@ -90,7 +90,7 @@ fn every_alert_has_a_test_case_and_a_runbook() {
         .lines()
         .filter_map(|line| line.trim().strip_prefix("- alert: "))
         .collect();
-    let runbooks = fs::read_to_string(directory().join("../../docs/alerts.md")).unwrap();
+    let runbooks = fs::read_to_string(directory().join("../../docs/reference/alerts.md")).unwrap();
     assert!(!alerts.is_empty());
     for alert in alerts {
         assert!(
@@ -103,7 +103,7 @@ fn every_alert_has_a_test_case_and_a_runbook() {
         );
         assert!(
             rules.contains(&format!(
-                "runbook_url: docs/alerts.md#{}\n",
+                "runbook_url: docs/reference/alerts.md#{}\n",
                 alert.to_lowercase()
             )),
             "no link for {alert}"

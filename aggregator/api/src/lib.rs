@@ -38,7 +38,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::middleware::{map_request_with_state, map_response};
-use tiercel_aggregator_config::CurrentConfig;
+use tiercel_aggregator_config::{CurrentConfig, SecretFiles};
 use tiercel_history::{Backend, Filter, History, HistoryAlert, HistoryError};
 use tiercel_http_server::{Limits, Protocol, RunningServer, Server};
 use tiercel_proto::AlertId;
@@ -51,6 +51,7 @@ pub use error::ApiError;
 pub use node::agent_ca::{AgentCa, IssueError, IssueTimes};
 pub use node::agents::AskAgents;
 pub use node::cluster::{ClusterView, ReplicatedCounters, StoreAlerts};
+pub use node::cluster_keys::ClusterKeys;
 pub use node::inputs::{InputStats, Rejection, RejectionReason};
 pub use node::kubernetes::Kubernetes;
 pub use node::operations::Operations;
@@ -80,6 +81,10 @@ pub struct Api {
     pub auth: Arc<Authenticator>,
     /// Issues certificates to agents that join, if configured.
     pub agent_ca: Option<Arc<AgentCa>>,
+    /// The keys for new members, if this member has them.
+    pub cluster_keys: Option<Arc<ClusterKeys>>,
+    /// Stores the secrets of receivers.
+    pub secrets: SecretFiles,
     /// Permits for event streams and exports.
     pub streams: StreamPermits,
     /// `notes` of the configuration.

@@ -465,6 +465,13 @@ fn cluster() -> Vec<Endpoint> {
             config::apply,
         ),
         route(
+            POST,
+            "/config/secrets",
+            "Store secret of receiver",
+            ManageConfig,
+            config::store_secret,
+        ),
+        route(
             GET,
             "/config/versions",
             "List configuration versions",
@@ -519,6 +526,13 @@ fn cluster() -> Vec<Endpoint> {
             "Add member",
             ManageMembers,
             cluster::add,
+        ),
+        route(
+            POST,
+            "/cluster/keys",
+            "Get keys as new member",
+            Public,
+            cluster::keys,
         ),
         route(
             DELETE,

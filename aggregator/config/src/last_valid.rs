@@ -13,10 +13,12 @@ use std::sync::Arc;
 use anyhow::Context as _;
 use serde::Deserialize;
 use tiercel_config::{Document, environment};
-use tiercel_state::Route;
 
 use crate::raw::{RawConfig, RawSharedConfig};
-use crate::{Config, DEFAULT_DATA_DIR, VARIABLE_PREFIX, read_shared, validate};
+use crate::{
+    Config, DEFAULT_DATA_DIR, SharedConfig, VARIABLE_PREFIX, has_shared_sections, read_shared,
+    validate,
+};
 
 const FILE_NAME: &str = "last-valid.yaml";
 
@@ -51,24 +53,27 @@ impl Config {
 
 fn combine_with_copy(path: &Path, text: &str, errors: &[String]) -> Option<Config> {
     let copy = read_copy(path, text)?;
-    let (shared, _, _) = read_shared(FILE_NAME, &copy);
+    let shared = if has_shared_sections(&parse(path, &copy)) {
+        read_shared(FILE_NAME, &copy).0?
+    } else {
+        SharedConfig::absent()
+    };
 
     // Any other error can hide a section, such as one that is indented wrongly. The default of that
     // section could turn authentication off, or shorten the retention.
     let own_text = if are_about_files(errors) { text } else { &copy };
     Some(Config {
-        shared: Arc::new(shared?),
+        shared: Arc::new(shared),
         ..read_own_sections(path, own_text)?
     })
 }
 
-/// Reads the sections of one node. The shared sections of the result are a placeholder. Returns
+/// Reads the sections of one node. The result has no shared sections. Returns
 /// `None` for errors that are not about files, which environment variables can cause even in the copy.
 fn read_own_sections(path: &Path, text: &str) -> Option<Config> {
     let mut document = parse(path, text);
     let raw = document.read_part::<RawConfig, RawSharedConfig>(&document.root())?;
-    let placeholder = Route::root("".into(), Vec::new()).into();
-    let config = validate::validate(raw, placeholder, &mut document);
+    let config = validate::validate(raw, SharedConfig::absent(), &mut document);
     are_about_files(&document.into_errors().lines()).then_some(config)
 }
 

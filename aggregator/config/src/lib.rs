@@ -3,13 +3,15 @@
 //! The file has two parts. The sections of one node, such as listeners and certificates, are read
 //! at the start and become a [`Config`]. The sections that all members share, such as routes and
 //! receivers, become a [`SharedConfig`]. The cluster replicates them, and they can change at any
-//! time; [`CurrentConfig`] holds the version in use.
+//! time; [`CurrentConfig`] holds the version in use. A file may omit all shared sections, unless it
+//! founds the cluster.
 //!
 //! Start with [`Config::parse`]. `raw.rs` describes the file as it is written, `validate.rs` checks
 //! it and applies the defaults, and [`sync`] keeps the file and the cluster in step.
 
 mod last_valid;
 mod raw;
+mod secrets;
 mod shared;
 pub mod sync;
 #[cfg(test)]
@@ -37,12 +39,14 @@ use tracing::warn;
 
 use self::raw::{RawConfig, RawSharedConfig};
 
+pub use secrets::SecretFiles;
 pub use shared::{ConfigStatus, CurrentConfig, NoQuorum, SharedConfig, Watchdog};
 
 /// The configuration file that is read if no other one is given.
 pub const DEFAULT_PATH: &str = "/etc/tiercel/aggregator.yaml";
 
-const DEFAULT_DATA_DIR: &str = "/var/lib/tiercel/aggregator";
+/// The default of `data_dir`.
+pub const DEFAULT_DATA_DIR: &str = "/var/lib/tiercel/aggregator";
 
 /// What the names of environment variables with settings begin with.
 const VARIABLE_PREFIX: &str = "TIERCEL_AGGREGATOR__";
@@ -268,13 +272,22 @@ impl Config {
             variables,
         );
 
-        let raw = document.read_both(&document.root());
-        let config = raw.map(|(raw, shared)| {
-            let shared = validate::validate_shared(shared, &mut document);
-            Config {
-                text: text.to_owned(),
-                ..validate::validate(raw, shared, &mut document)
+        let root = document.root();
+        let sections = if has_shared_sections(&document) {
+            let raw = document.read_both(&root);
+            raw.map(|(own, shared)| (own, validate::validate_shared(shared, &mut document)))
+        } else {
+            let own = document.read_part::<RawConfig, RawSharedConfig>(&root);
+            if own.as_ref().is_some_and(|own| own.cluster.bootstrap) {
+                let message = "missing key `route`, which a member with `cluster.bootstrap` needs";
+                document.error(&root, message);
             }
+            own.map(|own| (own, SharedConfig::absent()))
+        };
+
+        let config = sections.map(|(own, shared)| Config {
+            text: text.to_owned(),
+            ..validate::validate(own, shared, &mut document)
         });
         document.finish(config)
     }
@@ -288,6 +301,10 @@ impl Config {
             warn!(note, "configuration has a note");
         }
     }
+}
+
+fn has_shared_sections(document: &Document) -> bool {
+    !document.part::<RawSharedConfig>().values.is_empty()
 }
 
 /// Reads the sections that all members share, and ignores all others. An error in one receiver,

@@ -54,6 +54,7 @@ pub(super) struct RawSharedConfig {
     /// Lists for the conditions of routes: `shells: [sh, bash]` for `proc.name in (shells)`.
     #[serde(default)]
     pub(super) lists: BTreeMap<String, Vec<String>>,
+    /// Rules by which an active alert mutes other alerts, as in Alertmanager.
     #[serde(default)]
     pub(super) inhibit_rules: Vec<RawInhibitRule>,
     /// URL of the web UI as users open it, such as https://tiercel.example.org, for links in
@@ -194,7 +195,8 @@ pub(super) struct RawKubernetes {
 #[derive(Debug, Default, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct RawCluster {
-    /// Form the cluster when all `members` are new and reachable. Default: false.
+    /// Form the cluster when all `members` are new and reachable. Without it, a new node only joins
+    /// a cluster. Default: false.
     #[serde(default)]
     pub(super) bootstrap: bool,
     pub(super) join: Option<RawJoin>,

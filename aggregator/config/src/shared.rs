@@ -8,7 +8,7 @@ use tiercel_alert::{Alert, Text};
 use tiercel_config::Part;
 use tiercel_notify::{InstrumentedNotifier, Receivers};
 use tiercel_proto::{ConvertError, v1};
-use tiercel_state::{InhibitRule, Policy, Route, Sender, StoredAlert, UnixMillis};
+use tiercel_state::{InhibitRule, NewConfig, Policy, Route, Sender, StoredAlert, UnixMillis};
 use tokio::sync::watch;
 use uuid::Uuid;
 
@@ -27,6 +27,8 @@ pub struct SharedConfig {
     pub inhibit_rules: Vec<InhibitRule>,
     /// Receivers of notifications, and archives.
     pub receivers: Receivers,
+    /// The notifying receivers that neither a route nor the watchdog names.
+    pub unused_receivers: Vec<String>,
     /// The notification that is sent at intervals to show that the cluster works.
     pub watchdog: Option<Watchdog>,
     /// Notifications while the cluster has no quorum.
@@ -70,6 +72,7 @@ impl From<Route> for SharedConfig {
             route,
             inhibit_rules: Vec::new(),
             receivers: Receivers::default(),
+            unused_receivers: Vec::new(),
             watchdog: None,
             no_quorum: NoQuorum::default(),
             external_url: None,
@@ -79,8 +82,20 @@ impl From<Route> for SharedConfig {
 }
 
 impl SharedConfig {
+    /// Stands for the shared sections of a file that has none. No alert may be routed by it.
+    pub(crate) fn absent() -> Self {
+        Route::root("".into(), Vec::new()).into()
+    }
+
+    pub(crate) fn is_absent(&self) -> bool {
+        self.source.values.is_empty()
+    }
+
     /// Identifies the content: equal for texts that differ only in formatting and comments.
     pub fn digest(&self) -> u128 {
+        if self.is_absent() {
+            return NewConfig::NO_SECTIONS;
+        }
         Uuid::new_v5(&Uuid::nil(), self.source.values.as_bytes()).as_u128()
     }
 

@@ -11,11 +11,11 @@ use tiercel_health::State;
 use tiercel_raft::Cluster;
 use tiercel_state::{Author, AuthorKind, NewConfig, UserAction};
 use tokio::signal::unix::{Signal, SignalKind, signal};
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, error, info, warn};
 
-use crate::{Config, ConfigStatus, CurrentConfig, SharedConfig, last_valid};
+use crate::{Config, ConfigStatus, CurrentConfig, SecretFiles, SharedConfig, last_valid};
 
 /// How often the file is read, and unusable receivers are tried again. A changed file is used only
 /// when two reads in a row agree, because an editor may still be writing it.
@@ -27,6 +27,9 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(250);
 /// The watcher of the file counts as stuck after this time without progress. It is longer than a
 /// submission waits for the leader.
 const PROGRESS_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// How often a node says that it still waits for its first version.
+const WAIT_LOG_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The name of this component in health reports.
 pub const COMPONENT: &str = "config";
@@ -65,6 +68,7 @@ pub fn start(
     tokio::spawn(follow_versions(
         cluster.clone(),
         current.clone(),
+        SecretFiles::new(&config.data_dir),
         hangup()?,
         stop.clone(),
     ));
@@ -72,9 +76,32 @@ pub fn start(
     Ok(())
 }
 
+/// Returns when this node can route alerts. A node whose file has no shared sections cannot do so
+/// before the leader has sent it the state, which takes time only at its first start.
+pub async fn wait_for_routes(cluster: &Cluster, current: &CurrentConfig, secrets: &SecretFiles) {
+    let mut logged_at = Instant::now();
+    while current.get().is_absent() {
+        // The log has all versions, and an early one may lack the routes of today.
+        if cluster.catch_up().await.is_ok() {
+            secrets.synchronize(cluster).await;
+            let is_reload = false;
+            use_version(cluster, current, is_reload).await;
+        }
+
+        if logged_at.elapsed() >= WAIT_LOG_INTERVAL {
+            logged_at = Instant::now();
+            warn!(
+                "waiting for the shared configuration: check that the leader reaches `listen.raft`"
+            );
+        }
+        sleep(RETRY_INTERVAL).await;
+    }
+}
+
 async fn follow_versions(
     cluster: Cluster,
     current: CurrentConfig,
+    secrets: SecretFiles,
     mut hangup: Signal,
     stop: CancellationToken,
 ) {
@@ -90,6 +117,7 @@ async fn follow_versions(
             Some(()) = hangup.recv() => true,
             () = stop.cancelled() => return,
         };
+        secrets.synchronize(&cluster).await;
         use_version(&cluster, &current, is_reload).await;
         report_health(&cluster, &current);
     }

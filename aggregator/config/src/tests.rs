@@ -177,8 +177,46 @@ fn schema_is_up_to_date() {
         #[serde(flatten)]
         shared: RawSharedConfig,
     }
-    let schema = serde_json::to_string_pretty(&schemars::schema_for!(File)).unwrap();
+    let mut schema = schemars::schema_for!(File);
+    // A file can omit all shared sections, and `route` with them.
+    schema.insert("required".to_owned(), serde_json::json!(["tls"]));
+    let schema = serde_json::to_string_pretty(&schema).unwrap();
     expect_file!["../../../deploy/config/aggregator.schema.json"].assert_eq(&(schema + "\n"));
+}
+
+#[test]
+fn only_a_founder_needs_the_shared_sections() {
+    let own = "tls: {ca_file: a, cert_file: b, key_file: c}\n";
+    let parse = |text: &str| Config::parse(Path::new("a.yaml"), text, []);
+
+    assert!(parse(own).unwrap().shared.is_absent());
+    for more in ["cluster: {bootstrap: true}", "receivers: []"] {
+        let errors = parse(&format!("{own}{more}")).unwrap_err().to_string();
+        assert!(errors.contains("missing key `route`"), "{errors}");
+    }
+}
+
+#[test]
+fn notifying_receiver_without_a_route_is_a_warning() {
+    let text = "
+tls: {ca_file: a, cert_file: b, key_file: c}
+route: {receiver: top, routes: [{routes: [{receiver: nested}]}]}
+watchdog: {receiver: deadman}
+receivers:
+  - {name: top, stdout: {}}
+  - {name: nested, stdout: {}}
+  - {name: deadman, stdout: {}}
+  - {name: archive, file: {path: /dev/null}}
+  - {name: chat, stdout: {}}
+";
+    let config = Config::parse(Path::new("a.yaml"), text, []).unwrap();
+
+    assert_eq!(config.shared.unused_receivers, ["chat"]);
+    let warning = &config.warnings[0].line;
+    assert!(
+        warning.contains("a.yaml:10:") && warning.contains("`chat`"),
+        "{warning}"
+    );
 }
 
 #[test]

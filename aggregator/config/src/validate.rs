@@ -179,18 +179,18 @@ pub(super) fn validate_shared(raw: RawSharedConfig, document: &mut Document) -> 
     let external_url = raw.external_url.map(|url| external_url(url, document));
     let (receivers, names) =
         tiercel_notify::build(document, &raw.receivers, external_url.as_deref());
-    let names = ReceiverNames {
+    let receiver_names = ReceiverNames {
         names: names.iter().map(String::as_str).collect(),
         receivers: &receivers,
     };
     let time_intervals = time_intervals(raw.time_intervals, document);
     let definitions = Definitions {
-        receivers: &names,
+        receivers: &receiver_names,
         time_intervals,
         lists: raw.lists,
     };
 
-    SharedConfig {
+    let mut config = SharedConfig {
         policy: policy(raw.dedup, raw.rate_limit, document),
         // `in_range` takes the configured value, the permitted range and the default.
         agents_offline_after: document
@@ -214,12 +214,39 @@ pub(super) fn validate_shared(raw: RawSharedConfig, document: &mut Document) -> 
             .collect(),
         watchdog: raw
             .watchdog
-            .map(|watchdog| self::watchdog(watchdog, &names, document)),
-        no_quorum: no_quorum(raw.no_quorum, &names, document),
+            .map(|watchdog| self::watchdog(watchdog, &receiver_names, document)),
+        no_quorum: no_quorum(raw.no_quorum, &receiver_names, document),
         receivers,
+        unused_receivers: Vec::new(),
         external_url,
         source,
+    };
+
+    // An entry without a name is missing from `names`. That is an error, so warnings can wait.
+    if names.len() == raw.receivers.len() {
+        for (name, entry) in names.into_iter().zip(&raw.receivers) {
+            if is_unused(&name, &config) {
+                document.warn(
+                    &entry.child("name"),
+                    format!("no route uses the receiver `{name}`, so it gets no alerts"),
+                    "name it in `route.receiver` or in one of `route.routes`".to_owned(),
+                );
+                config.unused_receivers.push(name);
+            }
+        }
     }
+    config
+}
+
+/// Archives need no route, so only a notifying receiver can be unused.
+fn is_unused(receiver: &str, config: &SharedConfig) -> bool {
+    let routes = config.route.all();
+    let is_routed = routes.iter().any(|(_, route)| &*route.receiver == receiver);
+    let is_watchdog = config
+        .watchdog
+        .as_ref()
+        .is_some_and(|watchdog| &*watchdog.receiver == receiver);
+    config.receivers.get(receiver).is_some() && !is_routed && !is_watchdog
 }
 
 fn agent_ca(raw: RawAgentCa, document: &mut Document) -> AgentCaSettings {

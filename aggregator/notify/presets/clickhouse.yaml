@@ -3,7 +3,7 @@ api: https://clickhouse.com/docs/interfaces/http
 mode: archive
 options:
   table:
-    about: Table. docs/history.md contains the statement that creates it.
+    about: Table. docs/tasks/history.md contains the statement that creates it.
     default: falco
 path: /
 query:

@@ -394,7 +394,7 @@ mod tests {
         }
     }
 
-    /// Writes `docs/receivers.md` from the registry.
+    /// Writes `docs/reference/receivers.md` from the registry.
     #[test]
     fn documentation_is_up_to_date() {
         let mut text = "\
@@ -402,7 +402,7 @@ mod tests {
 
 All kinds of `receivers` in `aggregator.yaml`. Notifying receivers get notifications: after routing, deduplication,
 grouping, silences and limits. Archives get every accepted alert. All HTTP receivers have the options of `webhook`: URL,
-TLS, proxy, headers, credentials and timeout. See also [notifications](notifications.md) and [archives](archives.md).
+TLS, proxy, headers, credentials and timeout. See also [notifications](../tasks/notifications.md) and [archives](../tasks/archives.md).
 
 Each section says what the tests send to: a real server, an emulator that others wrote, or a fake that we wrote from the
 documentation of the service. No test uses an account of a hosted service.
@@ -459,7 +459,8 @@ documentation of the service. No test uses an account of a hosted service.
             )
             .unwrap();
         }
-        expect_test::expect_file!["../../../docs/receivers.md"].assert_eq(text.trim_end());
+        expect_test::expect_file!["../../../docs/reference/receivers.md"]
+            .assert_eq(text.trim_end());
     }
 
     /// Returns the errors in the options of a receiver, which begin in line 3.

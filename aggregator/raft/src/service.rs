@@ -47,6 +47,9 @@ const LIMITS: Limits = Limits {
 /// The function with which a member responds to [`Cluster::read_history`]. It may block.
 pub type ReadHistory = Arc<dyn Fn(&[u8]) -> Result<Bytes, String> + Send + Sync>;
 
+/// The function with which a member responds to [`Cluster::read_secret`]. It may block.
+pub type ReadSecret = Arc<dyn Fn(&str) -> Option<String> + Send + Sync>;
+
 /// How a member responds to [`Cluster::ask_agents`].
 pub trait PassToAgents: Send + Sync + 'static {
     /// Passes an encoded [`v1::AskAgents`] to the agents of this member, and returns an encoded
@@ -76,6 +79,17 @@ impl Cluster {
         answer.map_err(|error| error.to_string())?
     }
 
+    /// Asks another member for the secret of a receiver. Returns `None` if that member does not
+    /// have the secret, or does not respond.
+    pub async fn read_secret(&self, node: NodeId, name: &str) -> Option<String> {
+        let member = self.member_with_id(node).ok()?;
+        self.inner
+            .peers
+            .read_secret(node, &member, name)
+            .await
+            .ok()?
+    }
+
     fn responding_member(&self, node: NodeId) -> Result<Member, String> {
         let member = self.member_with_id(node)?;
         let last_probe = self
@@ -103,12 +117,14 @@ impl Cluster {
         forwarding: Arc<dyn ProposalForwarding>,
         history: ReadHistory,
         agents: Arc<dyn PassToAgents>,
+        secrets: ReadSecret,
     ) -> io::Result<()> {
         let service = RaftServer::new(Service {
             cluster: self.clone(),
             forwarding,
             history,
             agents,
+            secrets,
         })
         .max_decoding_message_size(MESSAGE_BYTES_MAX)
         .max_encoding_message_size(MESSAGE_BYTES_MAX);
@@ -146,6 +162,7 @@ struct Service {
     forwarding: Arc<dyn ProposalForwarding>,
     history: ReadHistory,
     agents: Arc<dyn PassToAgents>,
+    secrets: ReadSecret,
 }
 
 impl Service {
@@ -327,6 +344,16 @@ impl v1::raft_server::Raft for Service {
     ) -> Result<Response<v1::RaftResponse>, Status> {
         let request: Bytes = self.open(&request.into_inner().body)?;
         answer(&self.agents.pass(request).await)
+    }
+
+    async fn read_secret(
+        &self,
+        request: Request<v1::RaftRequest>,
+    ) -> Result<Response<v1::RaftResponse>, Status> {
+        let name: String = self.open(&request.into_inner().body)?;
+        let secrets = self.secrets.clone();
+        let secret = tokio::task::spawn_blocking(move || secrets(&name)).await;
+        answer(&secret.map_err(|_| Status::unavailable("node is stopping"))?)
     }
 }
 

@@ -5,8 +5,10 @@ use std::path::Path;
 use std::sync::Arc;
 
 use anyhow::Context as _;
-use tiercel_aggregator_config::{Config, CurrentConfig, sync};
-use tiercel_api::{AgentCa, Api, Authenticator, FirstUser, StreamPermits, Token, add_first_user};
+use tiercel_aggregator_config::{Config, CurrentConfig, SecretFiles, sync};
+use tiercel_api::{
+    AgentCa, Api, Authenticator, ClusterKeys, FirstUser, StreamPermits, Token, add_first_user,
+};
 use tiercel_history::{Backend, ClickHouse, History, Replica};
 use tiercel_raft::{Cluster, ClusterConfig, Member, SnapshotTriggers};
 use tiercel_tls::{Credentials, HttpsFiles};
@@ -32,6 +34,7 @@ struct Core {
     cluster: Cluster,
     history: Arc<History>,
     config: CurrentConfig,
+    secrets: SecretFiles,
     submitter: AlertSubmitter,
     /// Stops the service for agents and the background tasks.
     stop: CancellationToken,
@@ -69,6 +72,11 @@ pub(super) async fn start(
     within(&runtimes.consensus, || {
         core.serve_peers(listeners.raft, &credentials)
     })?;
+    tokio::select! {
+        biased;
+        () = sync::wait_for_routes(&core.cluster, &core.config, &core.secrets) => {}
+        failure = core.cluster.failed() => return Err(failure).context("this node cannot continue"),
+    }
     let agents = within(&runtimes.ingest, || {
         core.serve_agents(listeners.ingest, &credentials, agent_ca.clone())
     })?;
@@ -153,6 +161,7 @@ impl Core {
             start_cluster(settings, credentials, &history, runtimes.consensus.handle()).await?;
         history.set_time(cluster.expiry_time());
 
+        let secrets = SecretFiles::new(&config.data_dir);
         let custom = custom_data(config);
         // The shared settings from the file apply only until the cluster has stored a version of
         // them.
@@ -166,6 +175,7 @@ impl Core {
             cluster,
             history,
             config,
+            secrets,
             submitter,
             stop: CancellationToken::new(),
         })
@@ -187,8 +197,17 @@ impl Core {
         let respond = Arc::new(move |request: &[u8]| history.respond(request));
         let forwarding = Arc::new(self.submitter.clone());
         let agents = Arc::new(self.submitter.agent_requests().clone());
+        let secrets = self.secrets.clone();
+        let read_secret = Arc::new(move |name: &str| secrets.read(name));
         self.cluster
-            .serve_peers(listener.listener, credentials, forwarding, respond, agents)
+            .serve_peers(
+                listener.listener,
+                credentials,
+                forwarding,
+                respond,
+                agents,
+                read_secret,
+            )
             .context("failed to serve the other members")
     }
 
@@ -335,6 +354,8 @@ impl Core {
             inputs: input.metrics.inputs.clone(),
             auth,
             agent_ca,
+            cluster_keys: ClusterKeys::of(config).map(Arc::new),
+            secrets: self.secrets.clone(),
             streams: StreamPermits::default(),
             notes: config.notes.as_slice().into(),
         }
@@ -365,7 +386,7 @@ fn custom_data(config: &Config) -> CustomData {
 }
 
 /// Returns the Raft settings of this node. A node that has joined a cluster ignores
-/// `cluster.members`. Any other node without that list forms a cluster of one at its actual listen
+/// `cluster.members`. Any other node without that list is a cluster of one at its actual listen
 /// addresses.
 fn cluster_config(config: &Config, identity: NodeIdentity, listeners: &Listeners) -> ClusterConfig {
     let NodeIdentity { node, has_joined } = identity;
@@ -386,7 +407,7 @@ fn cluster_config(config: &Config, identity: NodeIdentity, listeners: &Listeners
         node,
         data: config.data_dir.clone(),
         members,
-        bootstrap: is_alone || (cluster.bootstrap && !has_joined),
+        bootstrap: cluster.bootstrap && !has_joined,
         heartbeat: cluster.heartbeat_interval,
         election_timeout_min: cluster.election_timeout_min,
         election_timeout_max: cluster.election_timeout_max,

@@ -5,7 +5,7 @@ use std::path::Path;
 use anyhow::Context as _;
 use tiercel_aggregator_config::Config;
 use tiercel_history::History;
-use tiercel_raft::{JoinToken, LogOwner, NodeId};
+use tiercel_raft::{Failure, JoinToken, LogOwner, NodeId};
 use tiercel_state::UnixMillis;
 use tiercel_tls::Credentials;
 
@@ -74,11 +74,24 @@ pub(super) async fn identify(
             node: join(config, credentials, path).await?,
             has_joined: true,
         }),
+        None if !config.cluster.bootstrap && config.cluster.members.len() <= 1 => {
+            Err(Failure::Removed(no_cluster(config)).into())
+        }
         None => Ok(NodeIdentity {
             node: config.node_id.unwrap_or(FIRST_NODE),
             has_joined: false,
         }),
     }
+}
+
+/// Explains why a new node does not start if it may not found a cluster, and no other node can.
+fn no_cluster(config: &Config) -> String {
+    format!(
+        "{} has the data of no cluster, and this node may not found one. To join a cluster, use \
+         `tiercelctl cluster add`; after the loss of the only member, `tiercel-aggregator restore`. \
+         For a new cluster, use `tiercel-aggregator init` or set `cluster.bootstrap: true`",
+        config.data_dir.display()
+    )
 }
 
 /// Joins the cluster that the join token belongs to, and returns the node ID.

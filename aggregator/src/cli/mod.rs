@@ -1,8 +1,9 @@
 //! The command line.
 
 mod recovery;
+mod setup;
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::str::FromStr as _;
 
@@ -19,6 +20,7 @@ use tiercel_state::PendingPolicy;
 
 const EXAMPLES: &str = "\
 Examples:
+  tiercel-aggregator init --address tiercel.example.org  set up the first member of a cluster
   tiercel-aggregator check --config aggregator.yaml      validate a configuration
   tiercel-aggregator run --config /etc/tiercel/aggregator.yaml
   TIERCEL_AGGREGATOR__LISTEN__API=0.0.0.0:2802 tiercel-aggregator run
@@ -53,17 +55,20 @@ struct Cli {
 
 #[derive(Debug, Subcommand)]
 enum Command {
+    /// Set up this host as the first member of a new cluster: create its certificates and its
+    /// configuration, and start the service
+    Init(setup::InitArguments),
     /// Run the aggregator until SIGTERM
     Run(ConfigArguments),
-    /// Join a cluster with the token of `tiercelctl cluster add`. Afterwards, start the node with
-    /// `run`
+    /// Join a cluster with the token of `tiercelctl cluster add`, which is read from standard input
     Join(JoinArguments),
     /// Create a new cluster with one member from a backup. The data directory must be empty
     Restore(RestoreArguments),
     /// Create a new cluster with one member from the data of this node, after the quorum was lost
     /// permanently
     Recover(RecoverArguments),
-    /// Validate the configuration, its certificates and receivers
+    /// Validate the configuration, its certificates and receivers. Root checks the default file as
+    /// the user of the service
     Check(ConfigArguments),
     #[command(flatten)]
     Generate(Generate),
@@ -78,6 +83,10 @@ struct ConfigArguments {
 
 #[derive(Debug, Args)]
 struct JoinArguments {
+    /// API address of any member. With it, the command sets up this host as `init` does, and makes
+    /// it a voter. Without it, the node needs its certificate and configuration, and becomes a learner
+    #[arg(long, value_name = "HOST:PORT", conflicts_with = "config")]
+    server: Option<String>,
     #[command(flatten)]
     config: ConfigArguments,
     /// File with the token. It is secret, so it cannot be an argument, which other users can read
@@ -127,6 +136,7 @@ pub(crate) fn main() -> ExitCode {
     }
 
     let result = match cli.command {
+        Command::Init(arguments) => setup::init(&arguments),
         Command::Run(arguments) => run(&arguments),
         Command::Join(arguments) => join(&arguments),
         Command::Restore(arguments) => restore(&arguments),
@@ -157,6 +167,10 @@ fn run(arguments: &ConfigArguments) -> anyhow::Result<()> {
 }
 
 fn join(arguments: &JoinArguments) -> anyhow::Result<()> {
+    if let Some(server) = &arguments.server {
+        return setup::join(server, &arguments.token_file);
+    }
+
     let config_file = &arguments.config.config;
     let node = app::join_now(&Config::load(config_file)?, &arguments.token_file)?;
     println!(
@@ -230,6 +244,11 @@ fn recover(arguments: &RecoverArguments) -> anyhow::Result<()> {
 }
 
 fn check(arguments: &ConfigArguments) -> anyhow::Result<()> {
+    // Root can read secrets that the service cannot.
+    if arguments.config == Path::new(DEFAULT_PATH) && setup::become_service_user()? {
+        eprintln!("checking as the user tiercel");
+    }
+
     let config = Config::load(&arguments.config)?;
     for warning in &config.warnings {
         eprintln!("{warning}\n");

@@ -31,6 +31,10 @@ pub(crate) fn serve(bench: &Bench, node: u64) -> String {
         inputs: Arc::default(),
         auth: Arc::new(Authenticator::new(Vec::new(), ApiProxy::default())),
         agent_ca: None,
+        cluster_keys: None,
+        secrets: tiercel_aggregator_config::SecretFiles::new(
+            &bench.config_file(node).with_extension("d"),
+        ),
         streams: StreamPermits::default(),
     };
     let listener = TcpListener::bind(("127.0.0.1", 0)).unwrap();

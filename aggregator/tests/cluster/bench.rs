@@ -243,6 +243,7 @@ impl Bench {
                         })
                     },
                     Arc::new(submitter.agent_requests().clone()),
+                    Arc::new(|_| None),
                 )
                 .unwrap();
 
@@ -371,7 +372,7 @@ impl Bench {
     }
 
     /// Replaces the CA and all certificates while the nodes run, as described in
-    /// `docs/certificates.md`.
+    /// `docs/tasks/certificates.md`.
     pub(crate) fn rotate_certificates(&self) {
         let folder = self.folder.path();
         let trusted = folder.join("ca.pem");

@@ -35,6 +35,12 @@ const DOWNLOAD_TIMEOUT: Duration = Duration::from_secs(3600);
 /// Timeout of connecting.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
+const SERVER_DEFAULT: &str = "https://127.0.0.1:2802";
+
+/// The files that `tiercel-aggregator init` and `join --server` create for root on a member.
+const MEMBER_ADMIN_DIRECTORY: &str = "/etc/tiercel/admin";
+const MEMBER_CA: &str = "/etc/tiercel/certs/ca.pem";
+
 /// Node to connect to, and credentials.
 #[derive(Debug, Clone, Args)]
 #[command(next_help_heading = "Connection")]
@@ -44,7 +50,7 @@ pub(crate) struct Connection {
         long,
         global = true,
         env = "TIERCEL_SERVER",
-        default_value = "https://127.0.0.1:2802",
+        default_value = SERVER_DEFAULT,
         value_name = "URL"
     )]
     pub(crate) server: String,
@@ -64,6 +70,33 @@ pub(crate) struct Connection {
     /// File with a bearer token, used instead of a client certificate.
     #[arg(long, global = true, env = "TIERCEL_TOKEN_FILE", value_name = "FILE")]
     pub(crate) token_file: Option<PathBuf>,
+}
+
+impl Connection {
+    /// Lets root on a member work without any setting. Whoever names a CA or credentials gets
+    /// nothing from the member, and so cannot become admin by accident.
+    pub(crate) fn or_that_of_member(self) -> Self {
+        let directory = Path::new(MEMBER_ADMIN_DIRECTORY);
+        let is_set = [&self.ca, &self.cert, &self.key, &self.token_file]
+            .iter()
+            .any(|file| file.is_some());
+        let member = fs::read_to_string(directory.join("server")).ok();
+        let Some(member) = member.filter(|_| !is_set) else {
+            return self;
+        };
+
+        Self {
+            server: if self.server == SERVER_DEFAULT {
+                member.trim().to_owned()
+            } else {
+                self.server
+            },
+            ca: Some(MEMBER_CA.into()),
+            cert: Some(directory.join("client.pem")),
+            key: Some(directory.join("client.key")),
+            token_file: None,
+        }
+    }
 }
 
 /// Sends requests to one member of the cluster, and turns failures into messages with a next step.
@@ -199,6 +232,17 @@ impl Client {
         &self.server
     }
 
+    /// Returns `host:port` of the server, for a command on another host. Says so if that host
+    /// cannot reach it by this name.
+    pub(crate) fn server_for_others(&self) -> String {
+        let host = self.server.host_str().unwrap_or_default();
+        if host == "localhost" || host.starts_with("127.") {
+            crate::output::message(&format!("replace {host} by the name of this aggregator"));
+        }
+        let port = self.server.port_or_known_default().unwrap_or_default();
+        format!("{host}:{port}")
+    }
+
     /// Sends DELETE and returns the JSON response.
     pub(crate) async fn delete<T: DeserializeOwned>(
         &self,
@@ -328,7 +372,7 @@ fn load_tls(connection: &Connection) -> anyhow::Result<(ClientTls, Option<Creden
     let ca = connection
         .ca
         .clone()
-        .context("no CA certificate: set --ca or TIERCEL_CA to the ca.pem of the cluster")?;
+        .context("no CA certificate: set --ca or TIERCEL_CA to the ca.pem of the cluster, or run this as root on a member")?;
     match (&connection.cert, &connection.key) {
         (Some(certificate), Some(key)) => {
             let files = TlsFiles {

@@ -146,20 +146,13 @@ fn print_join_command(
     uses: NonZeroU32,
     output: &mut Output,
 ) -> anyhow::Result<()> {
-    let host = client.server().host_str().unwrap_or_default();
-    let port = client.server().port_or_known_default().unwrap_or_default();
     message(&format!(
         "run this as root on the new host (uses: {uses}, expires at {}):",
         added.expires_at
     ));
-    if host == "localhost" || host.starts_with("127.") {
-        message(&format!("replace {host} by the name of this aggregator"));
-    }
 
-    let token = &added.token.0;
-    Ok(output.line(&format!(
-        "tiercel-agent join --server {host}:{port} --token {token}"
-    ))?)
+    let server = client.server_for_others();
+    Ok(output.line(&tiercel_rest::agent_join_command(&server, &added.token))?)
 }
 
 fn token_table(tokens: &[AgentToken]) -> Table {

@@ -147,8 +147,7 @@ fn convert_falcoctl(
 
     report_custom_indexes(values, converter);
     if !install.is_enabled && interval == NO_INTERVAL && !files.is_empty() {
-        let reason =
-            "the image has no rules of Falco, so each node pulls them once; see docs/air-gapped.md";
+        let reason = "the image has no rules of Falco, so each node pulls them once; see docs/tasks/air-gapped.md";
         converter.leave_out("falcoctl.artifact.install.enabled", reason);
     }
 

@@ -155,7 +155,7 @@ falcosidekick.grafana.else: ""
 falcosidekick.service.type: {clusterip: "", else: "- set `aggregator.service`"}
 falcosidekick.service.port: {"2801": "", else: "- set `aggregator.service`"}
 falcosidekick.service.annotations: {'{"prometheus.io/scrape":"true"}': "", else: "- set `aggregator.service`"}
-falcosidekick.ingress.enabled: {"false": "", else: "- the input for other senders has no Ingress; see `Replace Falco` in docs/kubernetes.md"}
+falcosidekick.ingress.enabled: {"false": "", else: "- the input for other senders has no Ingress; see `Replace Falco` in docs/tutorials/kubernetes.md"}
 falcosidekick.ingress.else: ""
 falcosidekick.prometheusRules.enabled: {"false": "", else: "- set `monitoring.prometheusRule`, and route alerts to Alertmanager"}
 falcosidekick.prometheusRules.else: ""

@@ -19,7 +19,7 @@ groups:
         annotations:
           summary: Agent {{ $labels.instance }} could not attach the hook {{ $labels.hook }}, which its rules need.
           action: Run `tiercel-agent doctor` on the node.
-          runbook_url: docs/alerts.md#tiercelagenthookfailed
+          runbook_url: docs/reference/alerts.md#tiercelagenthookfailed
 
       - alert: TiercelAgentDroppingEvents
         expr: sum by (instance) (increase(tiercel_agent_events_dropped_total{class!="rate_limited"}[10m])) > 0
@@ -27,7 +27,7 @@ groups:
         annotations:
           summary: Agent {{ $labels.instance }} dropped {{ $value | humanize }} events in 10 minutes.
           action: Increase capture.ring_buffer_size, or reduce the load that causes the events.
-          runbook_url: docs/alerts.md#tiercelagentdroppingevents
+          runbook_url: docs/reference/alerts.md#tiercelagentdroppingevents
 
       - alert: TiercelAgentDroppingAlerts
         expr: >-
@@ -37,7 +37,7 @@ groups:
         annotations:
           summary: Agent {{ $labels.instance }} dropped {{ $value | humanize }} alerts that were not delivered.
           action: See the agent's log for the reason. If the spool is full, restore the connection to the cluster or increase uplink.spool.max_size.
-          runbook_url: docs/alerts.md#tiercelagentdroppingalerts
+          runbook_url: docs/reference/alerts.md#tiercelagentdroppingalerts
 
       - alert: TiercelAgentDisconnected
         expr: tiercel_agent_uplink_connected == 0
@@ -46,7 +46,7 @@ groups:
         annotations:
           summary: Agent {{ $labels.instance }} is not connected to any aggregator. Its alerts are kept in the spool.
           action: See the agent's log for the connection errors.
-          runbook_url: docs/alerts.md#tiercelagentdisconnected
+          runbook_url: docs/reference/alerts.md#tiercelagentdisconnected
 
       - alert: TiercelAgentSpoolWriteErrors
         expr: increase(tiercel_agent_spool_write_errors_total[10m]) > 0
@@ -54,7 +54,7 @@ groups:
         annotations:
           summary: Agent {{ $labels.instance }} cannot write alerts to its spool.
           action: Check the disk and its free space.
-          runbook_url: docs/alerts.md#tiercelagentspoolwriteerrors
+          runbook_url: docs/reference/alerts.md#tiercelagentspoolwriteerrors
 
       - alert: TiercelAgentRulesReloadFailed
         expr: increase(tiercel_agent_rule_reloads_total{result="failed"}[15m]) > 0
@@ -62,7 +62,7 @@ groups:
         annotations:
           summary: Agent {{ $labels.instance }} could not reload its rules and uses the previous ones.
           action: Run `tiercel-agent rules check` on the rule files.
-          runbook_url: docs/alerts.md#tiercelagentrulesreloadfailed
+          runbook_url: docs/reference/alerts.md#tiercelagentrulesreloadfailed
 
   - name: tiercel-aggregator
     rules:
@@ -73,7 +73,7 @@ groups:
         annotations:
           summary: The aggregator cluster has no leader. Agents keep their alerts, and no notifications are sent.
           action: Run `tiercelctl cluster doctor` and start the members that are down.
-          runbook_url: docs/alerts.md#tiercelnoleader
+          runbook_url: docs/reference/alerts.md#tiercelnoleader
 
       - alert: TiercelMemberDown
         expr: max by (member) (tiercel_aggregator_raft_peer_reachable) == 0
@@ -82,7 +82,7 @@ groups:
         annotations:
           summary: Member {{ $labels.member }} is unreachable for all other members.
           action: Start it, or replace it with `tiercelctl cluster replace`.
-          runbook_url: docs/alerts.md#tiercelmemberdown
+          runbook_url: docs/reference/alerts.md#tiercelmemberdown
 
       - alert: TiercelAgentsOffline
         expr: max(tiercel_aggregator_agents{state="offline"}) > 0
@@ -91,7 +91,7 @@ groups:
         annotations:
           summary: "{{ $value }} agents are offline; their nodes are not monitored."
           action: Run `tiercelctl agents list --state offline`. Remove decommissioned agents with `tiercelctl agents remove`.
-          runbook_url: docs/alerts.md#tiercelagentsoffline
+          runbook_url: docs/reference/alerts.md#tiercelagentsoffline
 
       - alert: TiercelManyLeaderChanges
         expr: max(increase(tiercel_aggregator_raft_leader_changes_total[15m])) >= 4
@@ -100,7 +100,7 @@ groups:
         annotations:
           summary: The leader changed at least four times in 15 minutes.
           action: Check disk latency (TiercelLogWritesSlow) and network latency (TiercelHighPeerLatency) of the members.
-          runbook_url: docs/alerts.md#tiercelmanyleaderchanges
+          runbook_url: docs/reference/alerts.md#tiercelmanyleaderchanges
 
       - alert: TiercelLogWritesSlow
         expr: histogram_quantile(0.99, sum by (instance, le) (rate(tiercel_aggregator_raft_log_fsync_duration_seconds_bucket[5m]))) > 0.5
@@ -109,7 +109,7 @@ groups:
         annotations:
           summary: 1 % of the log writes of {{ $labels.instance }} take longer than 0.5 s.
           action: Use a dedicated disk for data_dir.
-          runbook_url: docs/alerts.md#tiercellogwritesslow
+          runbook_url: docs/reference/alerts.md#tiercellogwritesslow
 
       - alert: TiercelProposalsFail
         expr: rate(tiercel_aggregator_raft_proposals_failed_total[15m]) > 5
@@ -118,7 +118,7 @@ groups:
         annotations:
           summary: More than five proposals per second of leader {{ $labels.instance }} fail.
           action: Run `tiercelctl cluster doctor` to check the quorum.
-          runbook_url: docs/alerts.md#tiercelproposalsfail
+          runbook_url: docs/reference/alerts.md#tiercelproposalsfail
 
       - alert: TiercelHighPeerLatency
         expr: min_over_time(tiercel_aggregator_raft_peer_round_trip_time_seconds[5m]) > 0.15
@@ -127,7 +127,7 @@ groups:
         annotations:
           summary: The round-trip time between {{ $labels.instance }} and member {{ $labels.member }} is above 150 ms.
           action: Check the network. All members should be in the same region.
-          runbook_url: docs/alerts.md#tiercelhighpeerlatency
+          runbook_url: docs/reference/alerts.md#tiercelhighpeerlatency
 
       - alert: TiercelClockSkew
         expr: abs(tiercel_aggregator_raft_peer_clock_skew_seconds) > 2
@@ -136,7 +136,7 @@ groups:
         annotations:
           summary: The clocks of {{ $labels.instance }} and member {{ $labels.member }} differ by more than 2 s.
           action: Check the NTP service on both nodes.
-          runbook_url: docs/alerts.md#tiercelclockskew
+          runbook_url: docs/reference/alerts.md#tiercelclockskew
 
       - alert: TiercelDiskFull
         expr: tiercel_aggregator_disk_free_bytes / tiercel_aggregator_disk_size_bytes < 0.05
@@ -144,7 +144,7 @@ groups:
         annotations:
           summary: The disk of {{ $labels.instance }} has less than 5 % free space. The aggregator stops when it cannot write its log.
           action: Free disk space, or reduce history.retention_size.
-          runbook_url: docs/alerts.md#tierceldiskfull
+          runbook_url: docs/reference/alerts.md#tierceldiskfull
 
       - alert: TiercelDiskWillFill
         expr: predict_linear(tiercel_aggregator_disk_free_bytes[4h], 4 * 3600) < 0
@@ -153,7 +153,7 @@ groups:
         annotations:
           summary: The disk of {{ $labels.instance }} will be full within four hours.
           action: Free disk space, or reduce history.retention_size.
-          runbook_url: docs/alerts.md#tierceldiskwillfill
+          runbook_url: docs/reference/alerts.md#tierceldiskwillfill
 
       - alert: TiercelLogLarge
         expr: tiercel_aggregator_raft_log_size_bytes > 2 * 1024 * 1024 * 1024
@@ -162,7 +162,7 @@ groups:
         annotations:
           summary: The Raft log of {{ $labels.instance }} is larger than 2 GiB. It normally keeps 384 MiB of entries.
           action: Check the log of the node for snapshots that failed.
-          runbook_url: docs/alerts.md#tiercelloglarge
+          runbook_url: docs/reference/alerts.md#tiercelloglarge
 
       - alert: TiercelHistoryIncomplete
         expr: increase(tiercel_aggregator_history_dropped_alerts_total[15m]) > 0
@@ -170,7 +170,7 @@ groups:
         annotations:
           summary: Alerts did not reach the history of {{ $labels.instance }}. It copies them if another member has them.
           action: Check the log of the node for failed writes. After a long downtime of the node this is expected.
-          runbook_url: docs/alerts.md#tiercelhistoryincomplete
+          runbook_url: docs/reference/alerts.md#tiercelhistoryincomplete
 
       - alert: TiercelConfigInvalid
         expr: tiercel_aggregator_config_last_reload_successful == 0 or tiercel_aggregator_config_errors > 0
@@ -179,7 +179,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} cannot use its configuration file, or some receivers of the shared configuration."
           action: Open /readyz of this node, and correct the file or add the missing one.
-          runbook_url: docs/alerts.md#tiercelconfiginvalid
+          runbook_url: docs/reference/alerts.md#tiercelconfiginvalid
 
       - alert: TiercelCertificateExpiring
         expr: tiercel_aggregator_certificate_expiry_seconds < 14 * 86400
@@ -187,7 +187,7 @@ groups:
         annotations:
           summary: The certificate of {{ $labels.instance }} expires in less than 14 days.
           action: Run `tiercel-certs renew`. The new certificate is loaded automatically.
-          runbook_url: docs/alerts.md#tiercelcertificateexpiring
+          runbook_url: docs/reference/alerts.md#tiercelcertificateexpiring
 
       - alert: TiercelBackupOverdue
         expr: time() - max(tiercel_aggregator_backup_last_success_timestamp_seconds) > 2 * max(tiercel_aggregator_backup_interval_seconds)
@@ -196,7 +196,7 @@ groups:
         annotations:
           summary: The last backup of the aggregator cluster is older than two backup intervals.
           action: Run `tiercelctl cluster doctor` for the reason, and `tiercelctl cluster backup FILE` for a backup now.
-          runbook_url: docs/alerts.md#tiercelbackupoverdue
+          runbook_url: docs/reference/alerts.md#tiercelbackupoverdue
 
       - alert: TiercelAccountingImbalance
         expr: max(tiercel_aggregator_accounting_imbalance) != 0
@@ -204,7 +204,7 @@ groups:
         annotations:
           summary: Counters of the aggregator cluster do not add up. This is a bug.
           action: Create a backup with `tiercelctl cluster backup FILE` and report the bug.
-          runbook_url: docs/alerts.md#tiercelaccountingimbalance
+          runbook_url: docs/reference/alerts.md#tiercelaccountingimbalance
 
       - alert: TiercelNodeInQuarantine
         expr: tiercel_aggregator_quarantined == 1
@@ -212,7 +212,7 @@ groups:
         annotations:
           summary: Member {{ $labels.instance }} is quarantined because its state differs from the quorum's.
           action: Replace the member. `tiercelctl cluster doctor` shows the commands.
-          runbook_url: docs/alerts.md#tiercelnodeinquarantine
+          runbook_url: docs/reference/alerts.md#tiercelnodeinquarantine
 
       - alert: TiercelAlertsRejected
         expr: sum by (instance, reason) (increase(tiercel_aggregator_http_input_alerts_rejected_total[15m])) > 0
@@ -220,7 +220,7 @@ groups:
         annotations:
           summary: The HTTP input of {{ $labels.instance }} rejected alerts ({{ $labels.reason }}). Falco does not send them again.
           action: Run `tiercelctl cluster status` on this node to see the sender and the error.
-          runbook_url: docs/alerts.md#tiercelalertsrejected
+          runbook_url: docs/reference/alerts.md#tiercelalertsrejected
 
       - alert: TiercelNotificationsStuck
         expr: time() - max by (receiver) (tiercel_aggregator_notifications_oldest_pending_timestamp_seconds) > 900
@@ -229,7 +229,7 @@ groups:
         annotations:
           summary: A notification for receiver {{ $labels.receiver }} has been pending for more than 15 minutes.
           action: Run `tiercelctl receiver list` to see the last error.
-          runbook_url: docs/alerts.md#tiercelnotificationsstuck
+          runbook_url: docs/reference/alerts.md#tiercelnotificationsstuck
 
       - alert: TiercelNotificationsFailed
         expr: max by (reason) (increase(tiercel_aggregator_notifications_failed_total[15m])) > 0
@@ -237,4 +237,4 @@ groups:
         annotations:
           summary: Notifications failed permanently ({{ $labels.reason }}).
           action: Run `tiercelctl notifications list --failed`, fix the receiver, and resend them with `tiercelctl notifications resend`.
-          runbook_url: docs/alerts.md#tiercelnotificationsfailed
+          runbook_url: docs/reference/alerts.md#tiercelnotificationsfailed

@@ -1,4 +1,4 @@
-//! The field reference, `docs/fields.md`.
+//! The field reference, `docs/reference/fields.md`.
 
 use std::fmt::Write as _;
 
@@ -88,6 +88,6 @@ mod tests {
     /// Run with `UPDATE_EXPECT=1` to update the file.
     #[test]
     fn reference_is_up_to_date() {
-        expect_test::expect_file!["../../../docs/fields.md"].assert_eq(&reference());
+        expect_test::expect_file!["../../../docs/reference/fields.md"].assert_eq(&reference());
     }
 }

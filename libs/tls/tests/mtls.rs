@@ -808,7 +808,7 @@ async fn clients_of_falco_need_a_certificate_of_the_ca() {
 
 #[test]
 fn documented_certificates_are_accepted() {
-    let text = include_str!("../../../docs/certificates.md");
+    let text = include_str!("../../../docs/tasks/certificates.md");
     let (_, section) = text.split_once("## Your own CA").unwrap();
     let (_, recipe) = section.split_once("```sh\n").unwrap();
     let (recipe, manifest) = recipe.split_once("```").unwrap();

@@ -13,6 +13,7 @@ use tiercel_agent::config::{DEFAULT_PATH, TlsFiles, UplinkConfig};
 use tiercel_agent::uplink::{self, has_certificate, is_refused};
 use tiercel_certs::split_token;
 use tiercel_http_client::{RequestError, StatusCode, read_secret};
+use tiercel_proto::bundle::PublicKey;
 use tiercel_tls::verify_issued;
 
 use super::shared::{ConfigArguments, stdout};
@@ -28,6 +29,9 @@ const INGEST_PORT: u16 = 5050;
 /// This directory exists if the machine was started by systemd (`sd_booted(3)`).
 const SYSTEMD: &str = "/run/systemd/system";
 
+/// What the line with the keys for rule bundles begins with.
+const RULES_KEYS: &str = "rules: {public_keys: ";
+
 const CONFIG_MODE: u32 = 0o644;
 const TOKEN_MODE: u32 = 0o600;
 
@@ -42,8 +46,18 @@ pub(super) struct Arguments {
     /// File with the token
     #[arg(long, value_name = "FILE", conflicts_with = "token")]
     token_file: Option<PathBuf>,
+    /// Public key from `tiercelctl rules keygen`. The agent accepts the rule bundles that are signed
+    /// with it. Can be repeated
+    #[arg(long = "rules-key", value_name = "KEY", value_parser = check_rules_key)]
+    rules_keys: Vec<String>,
     #[command(flatten)]
     config: ConfigArguments,
+}
+
+fn check_rules_key(text: &str) -> Result<String, String> {
+    let key = text.parse::<PublicKey>();
+    key.map(|_| text.to_owned())
+        .map_err(|error| error.to_string())
 }
 
 /// Gets a certificate, writes the configuration if there is none, and starts the service.
@@ -74,6 +88,20 @@ pub(super) async fn join(arguments: &Arguments) -> anyhow::Result<bool> {
     // join. Ignore that one, so that it is replaced: its server address may be wrong.
     let is_waiting = uplink.is_some_and(|uplink| is_waiting_to_join(uplink, file, name));
     let uplink = uplink.filter(|_| !is_waiting);
+
+    if uplink.is_some() {
+        let known = config
+            .bundles
+            .as_ref()
+            .map_or(&[][..], |bundles| &bundles.public_keys);
+        for key in &arguments.rules_keys {
+            ensure!(
+                key.parse().is_ok_and(|key| known.contains(&key)),
+                "{} exists and is never changed; add {key} to its `rules.public_keys`",
+                file.display()
+            );
+        }
+    }
 
     // A certificate is needed if there is none, or if it is refused. `None` means that there is a
     // certificate, but no aggregator has said whether it is refused; it is then kept, unless the
@@ -114,8 +142,13 @@ fn is_waiting_to_join(uplink: &UplinkConfig, file: &Path, name: &str) -> bool {
         return false;
     };
     let waiting = waiting_config(&join.server, &uplink.tls);
-    fs::read_to_string(file).is_ok_and(|text| text == waiting)
-        && !has_certificate(&uplink.tls, name)
+    let is_unchanged = |text: String| {
+        let keys = text.strip_prefix(&waiting);
+        keys.is_some_and(|keys| {
+            keys.is_empty() || keys.starts_with(RULES_KEYS) && keys.lines().count() == 1
+        })
+    };
+    fs::read_to_string(file).is_ok_and(is_unchanged) && !has_certificate(&uplink.tls, name)
 }
 
 /// Joins the cluster, and returns the message for the user. Without a configured `uplink`, also
@@ -132,7 +165,8 @@ async fn request_certificate(
     let error = match uplink::join(server, &token, name, tls).await {
         Ok(aggregators) => {
             if uplink.is_none() {
-                write(file, &new_config(&aggregators, server, tls), CONFIG_MODE)?;
+                let config = new_config(&aggregators, server, tls) + &arguments.rules_section();
+                write(file, &config, CONFIG_MODE)?;
             }
             return Ok(format!("joined as {name}"));
         }
@@ -149,7 +183,8 @@ async fn request_certificate(
         write(&join.token_file, &token, TOKEN_MODE)?;
     } else {
         write(&new_token_file(), &token, TOKEN_MODE)?;
-        write(file, &waiting_config(server, tls), CONFIG_MODE)?;
+        let config = waiting_config(server, tls) + &arguments.rules_section();
+        write(file, &config, CONFIG_MODE)?;
     }
     Ok(format!(
         "not joined yet: {error:#}\nThe agent keeps its alerts, and joins as soon as it can."
@@ -190,7 +225,7 @@ fn keep_certificate(
 /// Runs a command of systemctl for the service of the agent.
 fn systemctl(command: &str) -> anyhow::Result<()> {
     let status = Command::new("systemctl")
-        .args([command, "tiercel-agent"])
+        .args([command, "--quiet", "tiercel-agent"])
         .status();
     ensure!(
         status.context("failed to run systemctl")?.success(),
@@ -221,6 +256,14 @@ fn new_token_file() -> PathBuf {
 }
 
 impl Arguments {
+    /// Returns the last line of a new configuration, or nothing without `--rules-key`.
+    fn rules_section(&self) -> String {
+        if self.rules_keys.is_empty() {
+            return String::new();
+        }
+        format!("{RULES_KEYS}{:?}}}\n", self.rules_keys)
+    }
+
     fn token(&self) -> anyhow::Result<String> {
         match (&self.token, &self.token_file) {
             (Some(token), _) => Ok(token.clone()),

@@ -49,6 +49,7 @@ pub(super) struct RawResponse {
     budget: RawBudget,
     /// How long a pause or an isolation lasts, at most 24h. Default: 15m.
     duration: Option<Located<TimeSpan>>,
+    /// The exceptions from an isolation.
     isolate: RawIsolate,
     /// Where the budget, the active actions and the evidence are kept. Default: /var/lib/tiercel/response.
     directory: Option<Located<PathBuf>>,

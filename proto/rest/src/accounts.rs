@@ -1,22 +1,11 @@
 //! Users, their sessions and tokens.
 
-use std::fmt;
-
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::cluster::AuthorKind;
+use crate::common::Secret;
 use crate::string_enum::string_enum;
-
-/// A password, a token or a one-time link. It is not shown in logs.
-#[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub struct Secret(pub String);
-
-impl fmt::Debug for Secret {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        formatter.write_str("Secret(..)")
-    }
-}
 
 string_enum! {
     /// Permissions of a user or token. Each role includes the previous ones.

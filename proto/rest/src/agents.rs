@@ -6,7 +6,7 @@ use std::num::NonZeroU32;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::accounts::Secret;
+use crate::common::Secret;
 use crate::status::Component;
 use crate::string_enum::string_enum;
 
@@ -114,6 +114,11 @@ pub struct NewAgentToken {
     pub uses: Option<NonZeroU32>,
     /// Time until the token expires, at most `1year`. Default: `24h`.
     pub expires_in: Option<String>,
+}
+
+/// Returns the command with which a host joins as an agent. `server` is the API address of a member, `host:port`.
+pub fn agent_join_command(server: &str, token: &Secret) -> String {
+    format!("tiercel-agent join --server {server} --token {}", token.0)
 }
 
 /// A host that could not be asked.

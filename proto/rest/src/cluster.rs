@@ -15,6 +15,38 @@ pub struct NewMember {
     pub raft: String,
     /// Address for agents, `host:port`.
     pub ingest: String,
+    /// Whether the new host has no certificate yet. The token then also contains the CA, for
+    /// `tiercel-aggregator join --server`.
+    #[serde(default)]
+    pub needs_keys: bool,
+}
+
+/// The request of a new member for the keys of the cluster.
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct MemberKeysRequest {
+    /// The part of the join token before the colon.
+    pub token: crate::Secret,
+}
+
+/// What a new member needs to issue its own certificate, and those of agents.
+#[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct MemberKeys {
+    /// The name that its certificate must have.
+    pub name: String,
+    /// Its address for other members, `host:port`.
+    pub raft: String,
+    /// Its address for agents, `host:port`.
+    pub ingest: String,
+    /// The CA certificates that the cluster trusts, in PEM.
+    pub ca_certificate: String,
+    /// The private key of the CA, in PEM.
+    pub ca_key: crate::Secret,
+    /// The certificate of the CA for agents, in PEM.
+    pub agent_ca_certificate: String,
+    /// The private key of the CA for agents, in PEM.
+    pub agent_ca_key: crate::Secret,
 }
 
 /// Options of a membership change.

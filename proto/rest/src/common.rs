@@ -1,9 +1,21 @@
-//! Responses that any request can get.
+//! Responses that any request can get, and the type of secrets.
+
+use std::fmt;
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::string_enum::string_enum;
+
+/// A password, a token or a one-time link. It is not shown in logs.
+#[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct Secret(pub String);
+
+impl fmt::Debug for Secret {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.write_str("Secret(..)")
+    }
+}
 
 /// Response to a failed request.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]

@@ -45,6 +45,28 @@ pub struct Config {
     pub version: u64,
     /// The sections as written.
     pub text: String,
+    /// Whether any member has shared sections in its `aggregator.yaml`. A change through the API
+    /// outdates these files.
+    pub from_files: bool,
+    /// Number of the version by which the responding member routes alerts.
+    pub version_in_use: u64,
+}
+
+/// Stores a secret of a receiver.
+#[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct NewSecret {
+    /// The secret, such as the URL of a webhook. It must not be empty.
+    pub secret: crate::Secret,
+}
+
+/// Where a secret is stored. Each member copies the file when the shared configuration names it.
+/// A secret that no stored version names may be deleted after an hour.
+#[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct StoredSecret {
+    /// The path for a key such as `url_file`.
+    pub file: String,
 }
 
 /// Applies a configuration to the cluster.

@@ -36,8 +36,7 @@ mod string_enum;
 
 pub use accounts::{
     LinkLogin, Login, LoginMethod, LoginOptions, NewToken, NewUser, OidcIdentity, PasswordChange,
-    PasswordLink, PasswordReset, Role, Secret, Session, Token, TokenAdded, Tokens, User,
-    UserChange, Users,
+    PasswordLink, PasswordReset, Role, Session, Token, TokenAdded, Tokens, User, UserChange, Users,
 };
 pub use activity::{
     Activity, ActivityMatch, ActivitySearch, Cleanup, CleanupKind, Command, Indicator,
@@ -45,7 +44,7 @@ pub use activity::{
 };
 pub use agents::{
     Agent, AgentAdded, AgentState, AgentToken, AgentTokens, Agents, MissingHost, NewAgent,
-    NewAgentToken,
+    NewAgentToken, agent_join_command,
 };
 pub use alerts::{
     Alert, Alerts, Duplicate, Group, MatchedRoute, OtherRoute, Outcome, OutcomeKind, Priority,
@@ -56,10 +55,14 @@ pub use bundles::{
 };
 pub use cluster::{
     Addresses, AuditEntry, AuditLog, Author, AuthorKind, ConfirmedTime, Force, HealthReport,
-    NewMember, NodeHealth, Replacement, Response, Snapshot, TimeConfirmation, TransferTarget,
+    MemberKeys, MemberKeysRequest, NewMember, NodeHealth, Replacement, Response, Snapshot,
+    TimeConfirmation, TransferTarget,
 };
-pub use common::{Empty, ErrorCode, ErrorDetails, ErrorResponse};
-pub use config::{Config, ConfigChange, ConfigQuery, ConfigVersion, ConfigVersions, NewConfig};
+pub use common::{Empty, ErrorCode, ErrorDetails, ErrorResponse, Secret};
+pub use config::{
+    Config, ConfigChange, ConfigQuery, ConfigVersion, ConfigVersions, NewConfig, NewSecret,
+    StoredSecret,
+};
 pub use exceptions::{
     Exception, ExceptionField, ExceptionOperator, ExceptionPreview, ExceptionSignature,
     ExceptionState, Exceptions, NewException,

@@ -78,6 +78,12 @@
 - values: {falcosidekick: {webui: {ingress: {enabled: true, hosts: [{host: a}], tls: [{secretName: b}]}}}}
   Ingress/falco: ["{hosts: [a], secretName: b}", "name: falco-proxy"]
   aggregator: [api_http]
+- values: {falcosidekick: {webui: {ingress: {enabled: true, hosts: [{host: a, paths: [{path: "/falco(/|$)(.*)"}]}]}}}}
+  error: [has the path /falco, a host of its own]
+- values: {falcosidekick: {webui: {ingress: {enabled: true, hosts: [{host: "*.example.org", paths: [{path: /}]}]}}}}
+  Ingress/falco: ["host: '*.example.org'"]
+  aggregator: [not external_url]
+- {values: {httpRoute: {enabled: true, host: a.example.org}}, aggregator: ["external_url: 'https://a.example.org'"]}
 - {values: {falco: {program_output: {enabled: true, program: jq .}}}, aggregator: [without jq and curl]}
 - values: {monitoring: {prometheusRule: {enabled: true, runbookUrl: "https://wiki/a"}}}
   PrometheusRule/falco: ["runbook_url: 'https://wiki/a#tiercel"]

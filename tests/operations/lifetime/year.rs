@@ -95,7 +95,7 @@ impl Year {
         self.check();
     }
 
-    /// Follows "Replace the CA" in docs/certificates.md.
+    /// Follows "Replace the CA" in docs/tasks/certificates.md.
     fn replace_ca(&mut self) {
         let members = self.site.members.join(" ");
         let distribute = format!("for member in {members}; do cp trusted.pem $member/ca.pem; done");

@@ -3,6 +3,7 @@
 pub(crate) mod agent_ca;
 pub(crate) mod agents;
 pub(crate) mod cluster;
+pub(crate) mod cluster_keys;
 pub(crate) mod inputs;
 pub(crate) mod kubernetes;
 pub(crate) mod operations;

@@ -148,6 +148,8 @@ impl TestServer {
             inputs: Arc::default(),
             auth: Arc::new(Authenticator::new(tokens.collect(), ApiProxy::default())),
             agent_ca: Some(Arc::new(agent_ca)),
+            cluster_keys: None,
+            secrets: tiercel_aggregator_config::SecretFiles::new(folder.path()),
             streams: StreamPermits::default(),
         };
 

@@ -4,25 +4,31 @@ use std::sync::Arc;
 
 use axum::body::Bytes;
 use axum::extract::State;
-use tiercel_raft::{NodeId, Operation, OperationError};
+use tiercel_raft::{JoinToken, NodeId, Operation, OperationError};
 use tiercel_rest::{
-    Addresses, ConfirmedTime, Force, HeldPolicy, NewMember, NodeHealth, Replacement, Response,
-    Snapshot, TimeConfirmation, TransferTarget,
+    Addresses, ConfirmedTime, Force, HeldPolicy, MemberKeys, MemberKeysRequest, NewMember,
+    NodeHealth, Replacement, Response, Snapshot, TimeConfirmation, TransferTarget,
 };
-use tiercel_state::{Change, UserAction, rfc3339};
+use tiercel_state::{Author, AuthorKind, Change, UserAction, rfc3339};
 use tiercel_tls::Identity;
 
 use crate::auth::Principal;
 use crate::resources::audit;
 use crate::server::consistency::Consistency;
 use crate::server::extract::{Json, Path, UrlQuery};
-use crate::{Api, ApiError};
+use crate::{Api, ApiError, ClusterKeys};
 
 pub(crate) async fn add(
     principal: Principal,
     State(api): State<Arc<Api>>,
-    Json(NewMember { name, raft, ingest }): Json<NewMember>,
+    Json(member): Json<NewMember>,
 ) -> Result<Json<Response>, ApiError> {
+    let NewMember {
+        name,
+        raft,
+        ingest,
+        needs_keys,
+    } = member;
     if Identity::new("any", tiercel_tls::Role::Aggregator, &name).is_err() {
         return Err(ApiError::parameter(
             "name",
@@ -31,7 +37,75 @@ pub(crate) async fn add(
         ));
     }
     check_addresses(&raft, &ingest)?;
-    operate(&principal, &api, Operation::Add { name, raft, ingest }).await
+    let keys = needs_keys.then(|| cluster_keys(&api)).transpose()?;
+
+    let Json(mut response) =
+        operate(&principal, &api, Operation::Add { name, raft, ingest }).await?;
+    if let (Some(keys), Some(token)) = (keys, &mut response.token) {
+        *token = keys
+            .complete_token(token)
+            .map_err(|error| unreadable_keys(&error))?;
+    }
+    Ok(Json(response))
+}
+
+/// Hands the keys of both CAs to the host that has an open join token.
+pub(crate) async fn keys(
+    State(api): State<Arc<Api>>,
+    Json(request): Json<MemberKeysRequest>,
+) -> Result<Json<MemberKeys>, ApiError> {
+    let rejected = || ApiError::Forbidden {
+        message: "unknown, used or expired join token".to_owned(),
+        hint: "`tiercelctl cluster add` creates one".to_owned(),
+    };
+    let token: JoinToken = request.token.0.parse().map_err(|_| rejected())?;
+
+    // Anybody can send unknown tokens, so only a few such requests may wait for the leader.
+    let _permit = api.auth.lookups.acquire().await.ok();
+    api.operations.catch_up().await?;
+    let now = api.view.now();
+    let mut invited = None;
+    api.view.read(&mut |state| {
+        invited = state
+            .membership()
+            .invited(token.node, token.digest(), now)
+            .cloned();
+    });
+    let member = invited.ok_or_else(rejected)?;
+
+    let keys = cluster_keys(&api)?
+        .read_for(&member)
+        .map_err(|error| unreadable_keys(&error))?;
+
+    // The keys leave only if the audit log has that.
+    let author = Author::new(AuthorKind::Member, &*member.name);
+    let change = Change::new("fetch keys of the cluster", token.node, "", "");
+    api.view
+        .apply_user_action(author, UserAction::Record(change))
+        .await??;
+    Ok(Json(keys))
+}
+
+fn cluster_keys(api: &Api) -> Result<&ClusterKeys, ApiError> {
+    api.cluster_keys
+        .as_deref()
+        .ok_or_else(|| ApiError::Rejected {
+            message:
+                "this member cannot set up a host, because it lacks `tls.ca_key_file` or `agent_ca`"
+                    .to_owned(),
+            hint: "issue a certificate for the new node, and add it with --raft and --ingest"
+                .to_owned(),
+        })
+}
+
+fn unreadable_keys(error: &anyhow::Error) -> ApiError {
+    tracing::error!(
+        error = format!("{error:#}"),
+        "failed to read the keys for a new member"
+    );
+    ApiError::Internal {
+        message: "failed to read the keys of the cluster",
+    }
 }
 
 fn check_addresses(raft: &str, ingest: &str) -> Result<(), ApiError> {
@@ -248,13 +322,20 @@ pub(crate) async fn doctor(
         }
     });
 
+    // The `notes` in the configuration of this node are shown as warnings too.
+    let mut warnings = [&report.warnings[..], &api.notes].concat();
+    for receiver in &api.config.get().unused_receivers {
+        warnings.push(format!(
+            "no route uses the receiver `{receiver}`, so it gets no alerts"
+        ));
+    }
+
     Ok(Json(tiercel_rest::HealthReport {
         asked: report.by,
         nodes: nodes.collect(),
         voters: report.voters.len(),
         majority: report.majority,
-        // The `notes` in the configuration of this node are shown as warnings too.
-        warnings: [&report.warnings[..], &api.notes].concat(),
+        warnings,
     }))
 }
 

@@ -5,11 +5,11 @@ use std::sync::Arc;
 use axum::extract::State;
 use tiercel_aggregator_config::read_shared;
 use tiercel_rest as rest;
-use tiercel_state::{ConfigVersion, NewConfig, UserAction, rfc3339};
+use tiercel_state::{Change, ConfigVersion, NewConfig, UserAction, rfc3339};
 use tokio::task::spawn_blocking;
 
 use crate::auth::Principal;
-use crate::resources::audit::apply_user_action;
+use crate::resources::audit::{self, apply_user_action};
 use crate::resources::search::STOPPING;
 use crate::server::consistency::Consistency;
 use crate::server::extract::{Json, UrlQuery};
@@ -34,6 +34,7 @@ pub(crate) async fn show(
 ) -> Result<Json<rest::Config>, ApiError> {
     api.operations.catch_up().await?;
 
+    let version_in_use = api.config.status().version;
     let mut found = None;
     api.view.read(&mut |state| {
         let mut versions = state.config().iter();
@@ -43,6 +44,8 @@ pub(crate) async fn show(
             Some(rest::Config {
                 version: version.number,
                 text: version.text.as_ref()?.to_string(),
+                from_files: state.config().is_from_files(),
+                version_in_use,
             })
         });
     });
@@ -118,6 +121,35 @@ pub(crate) async fn apply(
         text,
         warnings,
     }))
+}
+
+/// Stores a secret on this member, from which the others copy it.
+pub(crate) async fn store_secret(
+    sender: Principal,
+    State(api): State<Arc<Api>>,
+    Json(rest::NewSecret { secret }): Json<rest::NewSecret>,
+) -> Result<Json<rest::StoredSecret>, ApiError> {
+    if secret.0.trim().is_empty() {
+        return Err(ApiError::parameter(
+            "secret",
+            "is empty",
+            "a URL, a key or a password",
+        ));
+    }
+    let author = sender.confirmed_author(&api)?;
+
+    let secrets = api.secrets.clone();
+    let stored = spawn_blocking(move || secrets.store(&secret.0)).await;
+    let file = stored
+        .map_err(|_| STOPPING)?
+        .map_err(|error| ApiError::Rejected {
+            message: format!("failed to store the secret in `data_dir`: {error}"),
+            hint: "`tiercelctl cluster doctor` shows the state of the disks".to_owned(),
+        })?;
+
+    let file = file.display().to_string();
+    audit::record(&api, &author, Change::new("store secret", &file, "", "")).await;
+    Ok(Json(rest::StoredSecret { file }))
 }
 
 fn describe(version: &ConfigVersion) -> rest::ConfigVersion {

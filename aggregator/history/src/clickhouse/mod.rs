@@ -410,7 +410,7 @@ fn unexpected(error: impl Display) -> HistoryError {
     let message = format!("unexpected response from ClickHouse: {error}");
     HistoryError::Database {
         message,
-        hint: "check that `history.clickhouse.table` was created as in docs/history.md",
+        hint: "check that `history.clickhouse.table` was created as in docs/tasks/history.md",
     }
 }
 
@@ -423,9 +423,9 @@ fn hint(error: &RequestError) -> &'static str {
         .and_then(|(_, rest)| rest.split(|letter: char| !letter.is_ascii_digit()).next());
     match code {
         Some("60" | "81") => {
-            "create the table as in docs/history.md, or correct `history.clickhouse.table`"
+            "create the table as in docs/tasks/history.md, or correct `history.clickhouse.table`"
         }
-        Some("47" | "16" | "36" | "43" | "62") => "create the table as in docs/history.md",
+        Some("47" | "16" | "36" | "43" | "62") => "create the table as in docs/tasks/history.md",
         Some("159" | "160" | "241") => {
             "select a shorter time range, or raise `history.clickhouse.timeout`"
         }

@@ -76,7 +76,7 @@ fn errors_have_a_hint() {
         (
             "HTTP/1.1 200 OK\r\nconnection: close\r\n\r\n[1]\n",
             "unexpected response",
-            "docs/history.md",
+            "docs/tasks/history.md",
         ),
     ];
     for (response, expected, expected_hint) in cases {

@@ -245,7 +245,7 @@ impl Server {
         assert!(error.contains("Unknown table"), "{error}");
 
         // The table is created with the statement from the manual.
-        let manual = include_str!("../../../../docs/history.md");
+        let manual = include_str!("../../../../docs/tasks/history.md");
         let table = manual
             .split("```sql\n")
             .find(|text| text.starts_with("CREATE TABLE falco"));

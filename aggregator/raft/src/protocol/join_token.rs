@@ -33,7 +33,7 @@ impl JoinToken {
     }
 
     /// Returns the SHA-256 of the secret. The cluster stores only this digest.
-    pub(crate) fn digest(&self) -> [u8; 32] {
+    pub fn digest(&self) -> [u8; 32] {
         let digest = digest::digest(&digest::SHA256, &self.secret);
         digest.as_ref().try_into().expect("SHA-256 has 32 bytes")
     }

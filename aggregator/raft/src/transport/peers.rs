@@ -231,6 +231,22 @@ impl Peers {
         call(deadline, body, |request| client.ask_agents(request)).await
     }
 
+    pub(crate) async fn read_secret(
+        &self,
+        node: NodeId,
+        member: &Member,
+        name: &str,
+    ) -> Result<Option<String>, WireError> {
+        // A member that is down delays the use of a new configuration by this time.
+        const TIMEOUT: Duration = Duration::from_secs(2);
+
+        let body = self.local_node.seal(node, member, &name)?;
+        let mut client = self
+            .shared_client(&member.raft, Traffic::Other)
+            .map_err(unavailable)?;
+        call(TIMEOUT, body, |request| client.read_secret(request)).await
+    }
+
     /// Requests the status of the node at this address, and measures the round-trip time.
     pub(crate) async fn probe(
         &self,

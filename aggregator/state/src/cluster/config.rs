@@ -27,6 +27,11 @@ pub struct NewConfig {
     pub file_of: Option<u64>,
 }
 
+impl NewConfig {
+    /// The digest of a file without shared sections. Its member leaves them to the cluster.
+    pub const NO_SECTIONS: u128 = 0;
+}
+
 /// A configuration that is current, or was current earlier.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ConfigVersion {
@@ -71,7 +76,17 @@ impl ConfigVersions {
     /// Whether the file of a member differs from the current version.
     pub fn is_outdated(&self, node: u64) -> bool {
         let current = self.current().map(|version| version.digest);
-        current.is_some() && self.file_of(node).is_some_and(|file| Some(file) != current)
+        let file = self
+            .file_of(node)
+            .filter(|file| *file != NewConfig::NO_SECTIONS);
+        current.is_some() && file.is_some() && file != current
+    }
+
+    /// Whether any member has shared sections in its file, which a change by a user would outdate.
+    pub fn is_from_files(&self) -> bool {
+        self.files
+            .values()
+            .any(|file| *file != NewConfig::NO_SECTIONS)
     }
 
     /// Makes the configuration the current version, and returns the entry for the audit log.
@@ -92,6 +107,10 @@ impl ConfigVersions {
         // it. `files` has the digest of the last file of each member.
         if let Some(node) = new.file_of {
             let previous = self.files.insert(node, new.digest);
+            if new.digest == NewConfig::NO_SECTIONS {
+                return None;
+            }
+
             let is_earlier = self
                 .versions
                 .iter()
@@ -166,6 +185,17 @@ mod tests {
                 .map(|version| format!("{} {}", version.number, version.text.as_ref().unwrap()));
             assert_eq!(current.as_deref(), Some(*expected), "{step}");
         }
+    }
+
+    #[test]
+    fn file_without_shared_sections_changes_nothing_until_it_gets_some() {
+        check(&[
+            ("1:a", "1 a"),
+            ("1:", "1 a"),
+            ("2:", "1 a"),
+            ("b", "2 b"),
+            ("2:c", "3 c"),
+        ]);
     }
 
     #[test]

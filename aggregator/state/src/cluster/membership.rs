@@ -119,6 +119,14 @@ impl Membership {
         self.joining.get(&node)
     }
 
+    /// Returns the node with this ID, if this is the digest of its token, and the token is neither
+    /// used nor expired.
+    pub fn invited(&self, node: u64, token: [u8; 32], now: UnixMillis) -> Option<&JoiningMember> {
+        let member = self.joining_member(node)?;
+        let is_open = member.disk.is_none() && now.since_ms(member.at) < JOIN_TOKEN_VALID_MS;
+        (is_open && member.token == token).then_some(member)
+    }
+
     /// Whether the node was removed. IDs are never reused.
     pub fn has_left(&self, node: u64) -> bool {
         self.departed.contains(&node)
@@ -163,6 +171,9 @@ impl Membership {
     pub(crate) fn start_new_cluster(&mut self, ancestor: Option<Uuid>, member: u64) {
         self.ancestors.extend(ancestor);
         self.set_members([member].into());
+
+        // A token that was open in a backup may have been used or revoked since.
+        self.joining.clear();
     }
 
     /// Applies a change. Returns the ID of the affected node or the new format, and an entry for
@@ -288,6 +299,38 @@ mod tests {
         membership
             .apply(UnixMillis(at), change)
             .map(|(node, change)| (node, change.is_some()))
+    }
+
+    #[test]
+    fn only_an_open_token_is_an_invitation() {
+        let mut membership = Membership::default();
+        let node = add(&mut membership, 0);
+        let JoiningMember { token, name, .. } = membership.joining[&node].clone();
+        assert!(
+            membership
+                .invited(node, token, UnixMillis(23 * HOUR_MS))
+                .is_some()
+        );
+        assert!(
+            membership
+                .invited(node, token, UnixMillis(24 * HOUR_MS))
+                .is_none()
+        );
+        assert!(membership.invited(node, [99; 32], UnixMillis(0)).is_none());
+
+        let mut restored = membership.clone();
+        restored.start_new_cluster(None, 7);
+        assert!(restored.invited(node, token, UnixMillis(0)).is_none());
+
+        let disk = Uuid::from_u128(1);
+        let join = MembershipChange::Join {
+            node,
+            token,
+            name,
+            disk,
+        };
+        membership.apply(UnixMillis(0), join).unwrap();
+        assert!(membership.invited(node, token, UnixMillis(0)).is_none());
     }
 
     #[test]

@@ -1,5 +1,6 @@
 //! `cluster ...`.
 
+mod add;
 mod backup;
 mod doctor;
 mod status;
@@ -12,8 +13,8 @@ use anyhow::bail;
 use clap::{Args, Subcommand};
 use serde::Serialize;
 use tiercel_rest::{
-    Addresses, AuditEntry, AuditLog, AuthorKind, ConfirmedTime, Empty, Force, NewMember,
-    Replacement, Response, Snapshot, Status, TimeConfirmation, TransferTarget,
+    Addresses, AuditEntry, AuditLog, AuthorKind, ConfirmedTime, Empty, Force, Replacement,
+    Response, Snapshot, Status, TimeConfirmation, TransferTarget,
 };
 
 use crate::client::{Client, Connection, RequestError, query};
@@ -38,17 +39,8 @@ pub(crate) enum ClusterCommand {
         #[arg(long, default_value = "2m", value_parser = humantime::parse_duration, value_name = "DURATION")]
         timeout: Duration,
     },
-    /// Register a new member and print its join token, which is valid for one day.
-    Add {
-        /// Name in the certificate of the node.
-        name: String,
-        /// Address for other members.
-        #[arg(long, value_name = "HOST:PORT")]
-        raft: String,
-        /// Address for agents.
-        #[arg(long, value_name = "HOST:PORT")]
-        ingest: String,
-    },
+    /// Register a new member, and print the command that sets up its host. It is valid for one day.
+    Add(add::AddArguments),
     /// Make a learner a voter.
     Promote {
         /// Name or ID.
@@ -162,6 +154,7 @@ pub(crate) async fn run(
     let client = &Client::new(connection)?;
     let response: Response = match command {
         // These commands print their own results.
+        ClusterCommand::Add(arguments) => return add::add(client, arguments, output).await,
         ClusterCommand::Status => return status::status(client, output).await,
         ClusterCommand::Audit { by, since } => {
             return audit(client, by.as_deref(), since.as_deref(), output).await;
@@ -193,14 +186,6 @@ pub(crate) async fn run(
         ClusterCommand::FinalizeUpgrade => {
             let path = "/api/v1/cluster/finalize-upgrade";
             client.post(path, &Empty {}).await?
-        }
-        ClusterCommand::Add { name, raft, ingest } => {
-            let member = NewMember {
-                name: name.clone(),
-                raft: raft.clone(),
-                ingest: ingest.clone(),
-            };
-            client.post(MEMBERS, &member).await?
         }
         ClusterCommand::Promote { node, change } => {
             let path = member_path(client, node).await? + "/promote";
@@ -246,7 +231,7 @@ pub(crate) async fn run(
             client.post(path, &TransferTarget { to }).await?
         }
     };
-    print(&response, output)
+    output.document(&response, |response| vec![response.message.clone()])
 }
 
 /// Returns the path in the API of a node given by ID or name.
@@ -276,19 +261,6 @@ fn find(status: &Status, name: &str) -> anyhow::Result<u64> {
         "unknown node `{name}`: expected an ID or one of {}",
         names.join(", ")
     )
-}
-
-/// Prints the response. A join token goes to standard output alone, so that it can be redirected to
-/// a file.
-fn print(response: &Response, output: &mut Output) -> anyhow::Result<()> {
-    if output.is_data() {
-        return Ok(output.data(response)?);
-    }
-    let Some(token) = &response.token else {
-        return Ok(output.line(&response.message)?);
-    };
-    message(&response.message);
-    Ok(output.line(token)?)
 }
 
 /// Sends a request. With `--wait`, repeats it until it succeeds or the timeout has passed.

@@ -250,6 +250,12 @@ fn describe(added: &RuleBundleAdded, dry_run: bool) -> String {
 /// Shows the progress of a rollout until it ends. Failed requests are repeated, because a rollout
 /// continues while the cluster elects a new leader.
 async fn wait(client: &Client, version: u64, timeout: Duration) -> anyhow::Result<()> {
+    message(&format!(
+        "waiting up to {} until the agents have loaded version {version} and passed its trial; \
+         only agents with the key in `rules.public_keys` load it",
+        humantime::format_duration(timeout)
+    ));
+
     let started = Instant::now();
     let mut shown = String::new();
     while started.elapsed() < timeout {

@@ -100,3 +100,12 @@ subjects: [{kind: ServiceAccount, name: {{ first . }}, namespace: {{ $namespace 
 
 {{/* Not empty if the aggregators serve the web UI without TLS too. */}}
 {{- define "tiercel.hasProxy" }}{{ if or .Values.ingress.enabled .Values.httpRoute.enabled .Values.uiService.enabled }}yes{{ end }}{{ end }}
+
+{{/* The URL of the web UI behind the proxy, or nothing. A host name with a wildcard is no address. */}}
+{{- define "tiercel.externalUrl" -}}
+{{- $hosts := list }}
+{{- range list .Values.ingress .Values.httpRoute }}
+  {{- if and .enabled .host (not (contains "*" .host)) }}{{ $hosts = append $hosts .host }}{{ end }}
+{{- end }}
+{{- with first $hosts }}https://{{ . }}{{ end }}
+{{- end }}

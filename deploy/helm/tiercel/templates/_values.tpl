@@ -82,14 +82,14 @@ Kubernetes refuses a privileged container that forbids the escalation of privile
     {{- end }}
   {{- end }}
 {{- end }}
-{{- $hint := "Keep a release of Falco for this, let it send its alerts to Tiercel (docs/kubernetes.md), and remove the value here" }}
+{{- $hint := "Keep a release of Falco for this, let it send its alerts to Tiercel (docs/tutorials/kubernetes.md), and remove the value here" }}
 {{- range without (($falco.falco).load_plugins | default list) "container" "json" "k8saudit" "k8smeta" }}
   {{- fail (printf "falco.load_plugins: %s is not supported, so its rules would not match. %s" . $hint) }}
 {{- end }}
 {{- if or ($falco.gvisor).enabled (eq (toString ($falco.driver).kind) "gvisor") }}
   {{- fail (printf "gVisor is not supported, so its sandboxes would not be monitored. %s" $hint) }}
 {{- else if or ($falco.responseActions).enabled ($falco.falcotalon).enabled }}
-  {{- fail "Falco Talon would be removed. Either let the agents kill, pause and isolate (response.enabled, docs/response.md), or keep Talon as a receiver: install it with its own chart and set falcosidekick.config.talon.address. Then remove the value here" }}
+  {{- fail "Falco Talon would be removed. Either let the agents kill, pause and isolate (response.enabled, docs/tasks/response.md), or keep Talon as a receiver: install it with its own chart and set falcosidekick.config.talon.address. Then remove the value here" }}
 {{- end }}
 {{- end }}
 

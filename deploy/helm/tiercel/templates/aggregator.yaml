@@ -15,11 +15,11 @@
 {{- $persistence := .Values.aggregator.persistence }}
 {{- with lookup "apps/v1" "StatefulSet" (include "tiercel.namespace" .) $name }}
   {{- if gt (int (.status).readyReplicas) (int $.Values.aggregator.replicas) }}
-    {{- fail "remove members from the cluster before you reduce aggregator.replicas: see `Change the number of aggregators` in docs/kubernetes.md" }}
+    {{- fail "remove members from the cluster before you reduce aggregator.replicas: see `Change the number of aggregators` in docs/tutorials/kubernetes.md" }}
   {{- end }}
   {{- $claim := (first (.spec.volumeClaimTemplates | default (list dict))).spec | default dict }}
   {{- if or (eq (empty $claim) $persistence.enabled) (and $claim (ne ($claim.storageClassName | default "") (trimPrefix "-" $persistence.storageClassName))) }}
-    {{- fail "Kubernetes cannot change the volumes of a StatefulSet: see `Change the volumes` in docs/kubernetes.md" }}
+    {{- fail "Kubernetes cannot change the volumes of a StatefulSet: see `Change the volumes` in docs/tutorials/kubernetes.md" }}
   {{- end }}
 {{- end }}
 apiVersion: v1
@@ -245,10 +245,8 @@ cluster:
     {{- $host := printf "%s-aggregator-%d.%s-aggregator" $name $number $name }}
     - {id: {{ $number }}, raft: "{{ $host }}:5051", ingest: "{{ $host }}:5050"}
     {{- end }}
-{{- if and .Values.ingress.enabled .Values.ingress.host }}
-external_url: https://{{ .Values.ingress.host }}
-{{- else if and .Values.httpRoute.enabled .Values.httpRoute.host }}
-external_url: https://{{ .Values.httpRoute.host }}
+{{- with include "tiercel.externalUrl" . }}
+external_url: {{ . }}
 {{- end }}
 route: {receiver: log}
 receivers: [{name: log, stdout: {}}]

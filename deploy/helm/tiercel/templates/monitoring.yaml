@@ -20,7 +20,7 @@ apiVersion: monitoring.coreos.com/v1
 kind: PrometheusRule
 {{ include "tiercel.metadata" (list $name "aggregator" .labels $) }}
 spec:
-  {{- $.Files.Get "prometheus-rules.yaml" | replace "docs/alerts.md" (.runbookUrl | default "docs/alerts.md") | nindent 2 }}
+  {{- $.Files.Get "prometheus-rules.yaml" | replace "docs/reference/alerts.md" (.runbookUrl | default "docs/reference/alerts.md") | nindent 2 }}
 ---
 {{- end }}
 {{- end }}

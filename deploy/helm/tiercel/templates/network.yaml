@@ -59,6 +59,14 @@ spec: {selector: {{ $selector }}, ports: [{name: http, port: 2803}]}
 {{- end }}
 {{- with .Values.ingress }}
 {{- if .enabled }}
+{{- /* This Ingress claims the whole host, which other applications may share if Falco's Ingress has only a path of it. */}}
+{{- $ofFalco := (($.Values.ofSidekick.webui).ingress).hosts | default list | first | default dict }}
+{{- range eq (toString $ofFalco.host) (toString .host) | ternary $ofFalco.paths list }}
+  {{- $path := kindIs "map" . | ternary . (dict "path" .) }}
+  {{- if not (has ($path.path | default "/") (list "/" "/*")) }}
+    {{- fail (printf "falcosidekick.webui.ingress has the path %s, but this chart's Ingress takes all paths of its host. Give the web UI a host of its own with the path /, and without annotations that rewrite it. Or disable this Ingress and create your own: see `Web UI behind a proxy` in docs/tutorials/kubernetes.md" $path.path) }}
+  {{- end }}
+{{- end }}
 ---
 apiVersion: networking.k8s.io/v1
 kind: Ingress

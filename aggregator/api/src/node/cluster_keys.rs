@@ -1,0 +1,53 @@
+//! The keys that a member hands to a new member, so that nobody has to copy files.
+
+use std::fs;
+use std::path::Path;
+
+use anyhow::Context as _;
+use tiercel_aggregator_config::Config;
+use tiercel_certs::{KeyPairFiles, token_with_ca};
+use tiercel_rest as rest;
+use tiercel_state::JoiningMember;
+
+/// The files of both CAs. They are read for each new member, because they can be replaced.
+#[derive(Debug)]
+pub struct ClusterKeys {
+    ca: KeyPairFiles,
+    agent_ca: KeyPairFiles,
+}
+
+impl ClusterKeys {
+    /// Returns `None` unless the member has both `tls.ca_key_file` and `agent_ca`.
+    pub fn of(config: &Config) -> Option<Self> {
+        Some(Self {
+            ca: KeyPairFiles {
+                certificate: config.tls.ca.clone(),
+                key: config.ca_key_file.clone()?,
+            },
+            agent_ca: config.agent_ca.as_ref()?.files.clone(),
+        })
+    }
+
+    /// Appends the CA certificates to a join token. A new host verifies the member with them before
+    /// it sends the token.
+    pub(crate) fn complete_token(&self, token: &str) -> anyhow::Result<String> {
+        Ok(token_with_ca(token, &self.ca.certificate)?)
+    }
+
+    /// Returns the keys for the member that has been registered with this name and these addresses.
+    pub(crate) fn read_for(&self, member: &JoiningMember) -> anyhow::Result<rest::MemberKeys> {
+        Ok(rest::MemberKeys {
+            name: member.name.to_string(),
+            raft: member.raft.to_string(),
+            ingest: member.ingest.to_string(),
+            ca_certificate: read(&self.ca.certificate)?,
+            ca_key: rest::Secret(read(&self.ca.key)?),
+            agent_ca_certificate: read(&self.agent_ca.certificate)?,
+            agent_ca_key: rest::Secret(read(&self.agent_ca.key)?),
+        })
+    }
+}
+
+fn read(path: &Path) -> anyhow::Result<String> {
+    fs::read_to_string(path).with_context(|| format!("failed to read {}", path.display()))
+}

@@ -1,0 +1,61 @@
+//! Requests of the set-up to the REST API.
+
+use std::path::PathBuf;
+
+use anyhow::Context as _;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+use tiercel_certs::KeyPairFiles;
+use tiercel_http_client::{HttpClient, HttpOptions, RequestBuilder, read_text};
+
+use super::waiter::Waiter;
+
+/// A blocking client for one member.
+pub(super) struct Api<'a> {
+    client: HttpClient,
+    waiter: &'a Waiter,
+}
+
+impl<'a> Api<'a> {
+    /// `server` is `host:port`. Without `identity`, only the public routes work.
+    pub(super) fn new(
+        waiter: &'a Waiter,
+        server: &str,
+        ca_file: PathBuf,
+        identity: Option<KeyPairFiles>,
+    ) -> anyhow::Result<Self> {
+        let (cert_file, key_file) = identity.map(|files| (files.certificate, files.key)).unzip();
+        let options = HttpOptions {
+            url: Some(format!("https://{server}/api/v1")),
+            ca_file: Some(ca_file),
+            cert_file,
+            key_file,
+            ..HttpOptions::default()
+        };
+
+        Ok(Self {
+            client: options.client(&[])?,
+            waiter,
+        })
+    }
+
+    /// `path` is below `/api/v1/`.
+    pub(super) fn get<T: DeserializeOwned>(&self, path: &str) -> anyhow::Result<T> {
+        self.send(self.client.get(self.client.url_below(path)))
+    }
+
+    pub(super) fn post<T: DeserializeOwned>(
+        &self,
+        path: &str,
+        body: &impl Serialize,
+    ) -> anyhow::Result<T> {
+        self.send(self.client.post_to(self.client.url_below(path)).json(body))
+    }
+
+    fn send<T: DeserializeOwned>(&self, request: RequestBuilder) -> anyhow::Result<T> {
+        let exchange = async { read_text(self.client.send(request).await?).await };
+        let text = self.waiter.finish(exchange)??;
+        serde_json::from_str(&text).context("the response is not that of an aggregator")
+    }
+}

@@ -1,0 +1,76 @@
+//! Waits that say what they wait for, and that Ctrl-C ends with an error. Without that error, the
+//! process would end before it has removed the keys of a set-up that is incomplete.
+
+use std::time::{Duration, Instant};
+
+use anyhow::bail;
+use tiercel_aggregator::app::runtime;
+use tokio::runtime::Runtime;
+use tokio::signal::unix::{SignalKind, signal};
+use tokio_util::sync::CancellationToken;
+
+const RETRY_INTERVAL: Duration = Duration::from_millis(250);
+
+pub(super) struct Waiter {
+    runtime: Runtime,
+    interrupted: CancellationToken,
+}
+
+impl Waiter {
+    /// From now on, SIGINT, SIGTERM and SIGHUP end the present or the next wait instead of the process.
+    pub(super) fn new() -> anyhow::Result<Self> {
+        let runtime = runtime("setup", 1)?;
+        let interrupted = CancellationToken::new();
+
+        for kind in [
+            SignalKind::interrupt(),
+            SignalKind::terminate(),
+            SignalKind::hangup(),
+        ] {
+            let _entered = runtime.enter();
+            let mut signals = signal(kind)?;
+            let interrupted = interrupted.clone();
+            runtime.spawn(async move {
+                signals.recv().await;
+                interrupted.cancel();
+            });
+        }
+        Ok(Self {
+            runtime,
+            interrupted,
+        })
+    }
+
+    /// Runs a future to its end.
+    pub(super) fn finish<T>(&self, future: impl Future<Output = T>) -> anyhow::Result<T> {
+        match self
+            .runtime
+            .block_on(self.interrupted.run_until_cancelled(future))
+        {
+            Some(output) => Ok(output),
+            None => bail!("interrupted"),
+        }
+    }
+
+    /// Repeats `attempt` until it succeeds. `Ok(Err(_))` is a failure that may pass, while `Err(_)`
+    /// ends the wait.
+    pub(super) fn until<T>(
+        &self,
+        goal: &str,
+        timeout: Duration,
+        mut attempt: impl FnMut() -> anyhow::Result<anyhow::Result<T>>,
+    ) -> anyhow::Result<T> {
+        eprintln!("waiting until {goal}");
+
+        let deadline = Instant::now() + timeout;
+        loop {
+            match attempt()? {
+                Ok(result) => return Ok(result),
+                Err(error) if Instant::now() >= deadline => {
+                    bail!("gave up after {} s: {error:#}", timeout.as_secs());
+                }
+                Err(_) => self.finish(async { tokio::time::sleep(RETRY_INTERVAL).await })?,
+            }
+        }
+    }
+}

@@ -1,0 +1,208 @@
+//! `receiver add`, `list`, `test`, `retry`, `set-aside` and `resend`.
+
+mod add;
+
+use anyhow::bail;
+use clap::Subcommand;
+use tiercel_rest::{Empty, Receiver, ReceiverTest, Receivers, ResendAlerts, Resent};
+
+use crate::client::{Client, segment};
+use crate::output::{Output, optional};
+use crate::table::Table;
+
+const RECEIVERS: &str = "/api/v1/receivers";
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum ReceiverCommand {
+    /// Add a receiver with its secret and its route, and send a test alert through the routing.
+    Add(add::AddArguments),
+    /// List receivers with their pending and delivered notifications.
+    List,
+    /// Send a test notification from the connected node, and show the response.
+    Test {
+        /// Name of the receiver.
+        name: String,
+    },
+    /// Send pending notifications now, without waiting for the next attempt.
+    Retry {
+        /// Name of the receiver.
+        name: String,
+    },
+    /// List the alerts that an archive has rejected, and that were not sent again.
+    SetAside {
+        /// Name of the archive.
+        name: String,
+    },
+    /// Send alerts of the history to an archive again, after it has rejected them.
+    Resend {
+        /// Name of the archive.
+        name: String,
+        /// IDs of the alerts, as in the log and in `alerts list --ids`. Default: all that are set
+        /// aside.
+        alerts: Vec<String>,
+    },
+}
+
+pub(crate) async fn run(
+    client: &Client,
+    command: &ReceiverCommand,
+    output: &mut Output,
+) -> anyhow::Result<()> {
+    match command {
+        ReceiverCommand::Add(arguments) => add::add(client, arguments, output).await,
+        ReceiverCommand::List => list(client, output).await,
+        ReceiverCommand::Test { name } => test(client, name, output).await,
+        ReceiverCommand::Retry { name } => retry(client, name, output).await,
+        ReceiverCommand::SetAside { name } => list_set_aside(client, name, output).await,
+        ReceiverCommand::Resend { name, alerts } => resend(client, name, alerts, output).await,
+    }
+}
+
+/// Lists receivers.
+async fn list(client: &Client, output: &mut Output) -> anyhow::Result<()> {
+    let found: Receivers = client.get(RECEIVERS, &[]).await?;
+    output.list(&found.receivers, table, "no receivers")
+}
+
+/// Sends a test notification and shows the response of the receiver.
+async fn test(client: &Client, name: &str, output: &mut Output) -> anyhow::Result<()> {
+    let result: ReceiverTest = client
+        .post(&format!("{RECEIVERS}/{}/test", segment(name)), &Empty {})
+        .await?;
+    if output.is_data() {
+        output.data(&result)?;
+    }
+
+    let ReceiverTest {
+        node,
+        duration_ms,
+        reference,
+        error,
+        ..
+    } = &result;
+    if let Some(error) = error {
+        bail!("{node} failed to deliver the test notification after {duration_ms} ms: {error}");
+    }
+    if !output.is_data() {
+        // The reference is the receiver's own ID for the message, if it has returned one.
+        let reference = reference
+            .as_ref()
+            .map(|reference| format!(", as {reference}"))
+            .unwrap_or_default();
+        output.line(&format!(
+            "{node} delivered a test notification in {duration_ms} ms{reference}"
+        ))?;
+    }
+    Ok(())
+}
+
+/// Sends pending notifications now.
+async fn retry(client: &Client, name: &str, output: &mut Output) -> anyhow::Result<()> {
+    let response: Resent = client
+        .post(&format!("{RECEIVERS}/{}/retry", segment(name)), &Empty {})
+        .await?;
+    output.document(&response, |response| {
+        vec![format!("retrying {} notifications", response.resent)]
+    })
+}
+
+/// Lists the IDs of the alerts that are set aside for an archive.
+async fn list_set_aside(client: &Client, name: &str, output: &mut Output) -> anyhow::Result<()> {
+    let found: Receivers = client.get(RECEIVERS, &[]).await?;
+    let Some(archive) = found.receivers.iter().find(|known| known.name == name) else {
+        bail!("no archive `{name}`; `tiercelctl receiver list` shows the names");
+    };
+
+    let table = |ids: &[String]| {
+        let mut table = Table::new(&["ALERT"]);
+        for id in ids {
+            table.row(&[id]);
+        }
+        table
+    };
+    output.list(&archive.set_aside, table, "no alerts are set aside")
+}
+
+/// Sends alerts of the history to an archive again.
+async fn resend(
+    client: &Client,
+    name: &str,
+    alerts: &[String],
+    output: &mut Output,
+) -> anyhow::Result<()> {
+    let request = ResendAlerts {
+        alerts: alerts.to_vec(),
+    };
+    let response: Resent = client
+        .post(&format!("{RECEIVERS}/{}/resend", segment(name)), &request)
+        .await?;
+    output.document(&response, |response| {
+        vec![format!("sent {} alerts", response.resent)]
+    })
+}
+
+fn table(receivers: &[Receiver]) -> Table {
+    let mut table = Table::new(&[
+        "NAME",
+        "KIND",
+        "STATE",
+        "PENDING",
+        "NEXT ATTEMPT",
+        "DELIVERED",
+        "LATENCY P99",
+        "LAST ERROR",
+    ])
+    .with_wide(&[
+        "SINCE",
+        "LAST FAILED AT",
+        "SENDING",
+        "RETRYABLE",
+        "PERMANENT",
+        "TARGET",
+    ]);
+
+    for receiver in receivers {
+        let attempts = receiver.local_attempts;
+        let latency = receiver.latency_p99_ms.map(|ms| format!("{ms} ms"));
+        table.row(&[
+            &receiver.name,
+            &receiver.kind,
+            &optional(receiver.health.as_ref().map(|health| &health.state)),
+            &receiver.pending.to_string(),
+            &optional(receiver.next_attempt_at.as_ref()),
+            // An archive counts stored alerts instead of delivered notifications.
+            &(receiver.delivered + receiver.archived).to_string(),
+            &optional(latency),
+            &optional(receiver.last_error.as_ref()),
+            &optional(receiver.health.as_ref().map(|health| &health.since)),
+            &optional(receiver.last_error_at.as_ref()),
+            &receiver.sending.to_string(),
+            &attempts.retryable.to_string(),
+            &attempts.permanent.to_string(),
+            &receiver.target,
+        ]);
+    }
+    table
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn failing_receiver_shows_its_last_error() {
+        let pager = serde_json::from_value(json!({
+            "name": "pager", "kind": "webhook", "target": "https://p", "pending": 3, "sending": 1,
+            "delivered": 7, "latency_p99_ms": 190, "last_error": "HTTP 503", "health": {"state": "failed"},
+            "last_error_at": "2026-11-23T10:33:20Z",
+        }))
+        .unwrap();
+        let lines = table(&[pager]).without_wide().lines();
+        assert_eq!(
+            lines[1],
+            "pager  webhook  failed  3        -             7          190 ms       HTTP 503"
+        );
+    }
+}

@@ -1,0 +1,239 @@
+"""Writes the pages of docs/reference that describe configuration, commands, metrics, chart, rules and API.
+
+    reference.py [--check]
+
+The programs must be in PATH. With --check, nothing is written, and a page that differs is an error.
+Anything without a description is an error in both cases.
+"""
+
+import json
+import os
+import re
+import subprocess
+import sys
+from pathlib import Path
+
+import yaml
+
+ROOT = Path(__file__).resolve().parents[2]
+PROGRAMS = ["tiercel-agent", "tiercel-aggregator", "tiercelctl", "tiercel-certs"]
+errors = []
+
+
+def described(name, text):
+    """Returns a description as the cell of a table, and reports a missing one."""
+    if not (text or "").strip():
+        errors.append(f"{name} has no description")
+    return cell(text or "")
+
+
+def cell(text):
+    """Escapes what would end a cell, and what would be HTML outside of code."""
+    parts = " ".join(text.split()).replace("|", "\\|").split("`")
+    return "`".join(part if index % 2 else part.replace("<", "&lt;") for index, part in enumerate(parts))
+
+
+def table(heading, rows):
+    lines = ["| " + " | ".join(row) + " |" for row in [heading, *rows]]
+    return "\n".join([lines[0], "|" + "---|" * len(heading), *lines[1:]])
+
+
+class Schema:
+    """The JSON schema of a configuration file."""
+
+    def __init__(self, program):
+        self.root = json.loads((ROOT / f"deploy/config/{program}.schema.json").read_text())
+
+    def resolve(self, schema):
+        """Follows references, and removes the alternative `null` of optional keys."""
+        if not isinstance(schema, dict):
+            return {}
+        own = {key: value for key, value in schema.items() if key not in ("$ref", "anyOf")}
+        if "$ref" in schema:
+            name = schema["$ref"].rpartition("/")[2]
+            return {**self.resolve(self.root["$defs"][name]), "name": name, **own}
+        alternatives = [one for one in schema.get("anyOf", []) if one.get("type") != "null"]
+        return {**self.resolve(alternatives[0]), **own} if len(alternatives) == 1 else schema
+
+    def type_of(self, schema):
+        choices = schema.get("enum") or [one["const"] for one in schema.get("oneOf", []) if "const" in one]
+        if choices:
+            return ", ".join(f"`{choice}`" for choice in choices if choice is not None)
+        kinds = schema.get("type", [])
+        kinds = [kinds] if isinstance(kinds, str) else kinds
+        names = {"string": "text", "array": "list", "object": "section" if "properties" in schema else "map"}
+        return " or ".join(names.get(kind, kind) for kind in kinds if kind != "null") or "any"
+
+    def rows(self, path, schema, ancestors=()):
+        schema = self.resolve(schema)
+        yield [f"`{path}`", self.type_of(schema), described(path, schema.get("description"))]
+
+        # The receivers have a page of their own, and a route contains routes.
+        if "items" in schema and path != "receivers":
+            path, schema = f"{path}[]", self.resolve(schema["items"])
+        if schema.get("name") and schema["name"] in ancestors:
+            return
+        for key, child in schema.get("properties", {}).items():
+            yield from self.rows(f"{path}.{key}", child, (*ancestors, schema.get("name")))
+
+
+def configuration(program):
+    schema = Schema(program)
+    yield f"# Keys of {program}.yaml"
+    yield (
+        f"The default file is `/etc/tiercel/{program}.yaml`. Each key is also an environment variable, such as "
+        f"`TIERCEL_{program.upper()}__NODE__NAME`. See also [Change the configuration](../tasks/configuration.md)."
+    )
+    if program == "aggregator":
+        yield "The keys of each kind of receiver are under [Receivers](receivers.md)."
+    for key, section in schema.root["properties"].items():
+        yield f"## {key}"
+        yield table(["key", "type", "meaning"], schema.rows(key, section))
+
+
+def command_and_subcommands(command):
+    text = subprocess.check_output([*command, "-h"], text=True, env={"PATH": os.environ["PATH"]})
+    about, _, rest = text.partition("Usage: ")
+    usage, *sections = rest.split("\n\n")
+    name = " ".join(command)
+
+    rows, subcommands = [], []
+    for section in sections:
+        title, _, body = section.partition(":\n")
+        # An entry is indented by at most six spaces, and the further lines of its text by more.
+        entries = [entry.strip() for entry in re.split(r"\n(?= {2,6}\S)", body)]
+        if title == "Commands":
+            subcommands = [entry.split()[0] for entry in entries if not entry.startswith("help")]
+        elif title != "Examples" and re.fullmatch(r"[A-Z][\w ]*", title):
+            for entry in entries:
+                option, *meaning = re.split(r"\s{2,}", entry, maxsplit=1)
+                meaning = "".join(meaning)
+                described(f"{name} {option}", re.sub(r"\[(default|env|possible values):[^]]*\]", "", meaning))
+                rows.append([f"`{cell(option).replace('&lt;', '<')}`", cell(meaning)])
+
+    yield name, described(name, about), usage, rows
+    for subcommand in subcommands:
+        yield from command_and_subcommands([*command, subcommand])
+
+
+def commands():
+    yield "# Commands"
+    yield "Each command prints the same with `--help`. Options that a program has for all its commands are listed only once."
+    for program in PROGRAMS:
+        common = None
+        for name, about, usage, rows in command_and_subcommands([program]):
+            yield f"{'##' if name == program else '###'} {name}"
+            yield about
+            yield "```text\n" + re.sub(r"\n +", "\n", usage.strip()) + "\n```"
+            rows = [row for row in rows if "--help" not in row[0] and row not in (common or [])]
+            common = rows if common is None else common
+            if rows:
+                yield table(["argument", "meaning"], rows)
+
+
+TEXT = r'"((?:[^"\\]|\\.|\\\n)*)"'
+METRIC = r'"((?:tiercel_a(?:gent|ggregator)|falcosecurity|falco|alertmanager|process)_[a-z0-9_]*[a-z0-9])"'
+# A list of names can share a description, as in `["a", "b"].map(|name| counter(name, "Text."))`.
+BEFORE_DESCRIPTION = r',\s*(?:(?:"\w+",\s*)*\]\s*\.map\(\|name\| \w+\(name, |description: )?'
+
+
+def metrics_of(directory):
+    """Finds the names of metrics in the source. A description follows its name, or is the nearest variable `description`."""
+    found = {}
+    for file in sorted((ROOT / directory).rglob("*.rs")):
+        source = re.split(r"#\[cfg\(test\)\]\nmod tests \{", file.read_text())[0]
+        if "test" in str(file.relative_to(ROOT)) or not re.search(r"\b(counter|gauge|histogram)(_with)?\(", source):
+            continue
+        variables = list(re.finditer(r"let description =\s*" + TEXT, source))
+        for name in re.finditer(METRIC, source):
+            if following := re.match(BEFORE_DESCRIPTION + TEXT, source[name.end() :]):
+                description = following[1]
+            elif variables:
+                description = min(variables, key=lambda variable: abs(variable.start() - name.start()))[1]
+            else:
+                description = ""
+            found[name[1]] = found.get(name[1]) or re.sub(r"\\\n\s*", "", description)
+    return [[f"`{name}`", described(name, text)] for name, text in sorted(found.items())]
+
+
+def metrics():
+    yield "# Metrics"
+    yield "Names that end with `_total` are counters. [Monitor Tiercel](../tasks/monitoring.md#metrics) says which metrics to watch, and what to do."
+    for title, port, directory in [("Agent", 8765, "node-agent/src"), ("Aggregator", 2801, "aggregator/src/metrics")]:
+        yield f"## {title}"
+        yield f"These metrics are at `/metrics` on port {port}."
+        yield table(["metric", "meaning"], metrics_of(directory))
+
+
+def helm_values():
+    text = (ROOT / "deploy/helm/tiercel/values.yaml").read_text()
+    defaults = yaml.safe_load(text)
+    rows, comment, section = [], [], None
+    for line in text.splitlines():
+        key = re.match(r"( {2})?(\w+):(.*)", line)
+        if re.match(r"( {2})?#", line):
+            comment.append(line.strip("# "))
+            continue
+        if key:
+            is_nested, name, rest = key.groups()
+            section = section if is_nested else name
+            path = f"{section}.{name}" if is_nested else name
+            default = defaults[section][name] if is_nested else defaults[name]
+            shown = f"`{json.dumps(default)}`" if is_nested or rest else ""
+            rows.append([f"`{path}`", shown, described(path, " ".join(comment))])
+        comment = []
+
+    yield "# Values of the Helm chart"
+    yield "The chart also accepts [the values of Falco's chart](../tutorials/kubernetes.md#replace-falco)."
+    yield table(["value", "default", "meaning"], rows)
+
+
+def rules():
+    yield "# Built-in rules"
+    yield "[What the default rules detect](coverage.md) has measured rates, and the rules for each technique of ATT&CK."
+    for file in sorted((ROOT / "detection/rules").glob("[0-9]*.yaml")):
+        for item in yaml.safe_load(file.read_text()):
+            if name := item.get("rule") or item.get("correlation"):
+                state = "" if item.get("enabled", True) else " It is disabled by default."
+                yield f"## {name}"
+                yield f"Priority: {item['priority'].capitalize()}.{state}"
+                yield described(name, item.get("desc"))
+
+
+def rest_api():
+    document = json.loads((ROOT / "aggregator/web/openapi.json").read_text())
+    by_tag = {}
+    for path, methods in document["paths"].items():
+        for method, operation in methods.items():
+            request = f"{method.upper()} {path}"
+            row = [f"`{request}`", described(request, operation.get("summary")), cell(operation.get("description", ""))]
+            by_tag.setdefault(operation["tags"][0], []).append(row)
+
+    yield "# REST API"
+    yield (
+        "The API is on port 2802 of each member. `/api/v1/openapi.json` describes all parameters and bodies, and "
+        "[Manage users and access](../tasks/users.md) the ways to authenticate."
+    )
+    for tag, rows in by_tag.items():
+        yield f"## {tag.capitalize()}"
+        yield table(["request", "purpose", "notes"], rows)
+
+
+PAGES = {
+    "agent-yaml.md": configuration("agent"),
+    "aggregator-yaml.md": configuration("aggregator"),
+    "commands.md": commands(),
+    "metrics.md": metrics(),
+    "helm-values.md": helm_values(),
+    "rules.md": rules(),
+    "rest-api.md": rest_api(),
+}
+
+for name, paragraphs in PAGES.items():
+    page = ROOT / "docs/reference" / name
+    text = "\n\n".join(["<!-- Written by `make reference`. -->", *paragraphs]) + "\n"
+    if "--check" not in sys.argv:
+        page.write_text(text)
+    elif not page.exists() or page.read_text() != text:
+        errors.append(f"docs/reference/{name} is out of date: run `make reference`")
+sys.exit("\n".join(errors) or None)

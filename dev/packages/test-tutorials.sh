@@ -1,0 +1,180 @@
+#!/usr/bin/env bash
+# Follows the tutorials for hosts literally, with the packages in target/packages, on five new hosts
+# with systemd. Each command is typed in an SSH login of root. Any alert that the tutorials do not
+# announce fails the test, and so does any warning, also after all hosts were restarted.
+#
+# The hosts boot the image of the lab, and use its network and its cgroups.
+set -euo pipefail
+cd "$(dirname "$0")/../.."
+export TIERCEL_LAB_DIR=$PWD/target/tutorials
+source dev/lab/lib.sh
+source dev/lab/machines.sh
+
+readonly aggregators=(aggregator-1 aggregator-2 aggregator-3) machines=(aggregator-1 aggregator-2 aggregator-3 web-1 web-2)
+readonly announced='Test of the receiver chat|Sensitive file read by unexpected program|Payment key read|Tiercel internal: rules changed'
+
+address_of() { sed -n "s/ $1\..*//p" "$lab/hosts"; } # address_of MACHINE
+patiently() { wait_until 180 "$@" || fail "no success within 3 minutes: $*"; }
+
+# Each machine has a copy of the image that outlasts a restart, and only its own processes are visible in it.
+create_machine() { # create_machine MACHINE
+  local root=$lab/$1/root
+  # Five machines that share a disk would make `cluster doctor` warn of that disk.
+  mount --mkdir -t tmpfs tmpfs "$lab/$1"
+  mkdir "$lab/$1"/{upper,work,root}
+  mount -t overlay -o "lowerdir=$image,upperdir=$lab/$1/upper,workdir=$lab/$1/work" overlay "$root"
+  cp target/packages/tiercel*.deb "$root/root/"
+  install -D -m 600 "$lab/keys/login.pub" "$root/root/.ssh/authorized_keys"
+  cp "$lab/hosts" "$root/etc/hosts"
+  echo "$1" >"$root/etc/hostname"
+  # Nothing but the tutorials may happen.
+  rm -rf "$root"/etc/systemd/system/{timers.target.wants,multi-user.target.wants/{apache2,anacron,cron}.service}
+
+  ip netns add "$network-$1"
+  ip -n "$network" link add "$1" up master bridge type veth peer eth0 netns "$network-$1"
+  ip -n "$network-$1" link set eth0 up
+  ip -n "$network-$1" link set lo up
+  ip -n "$network-$1" address add "$(address_of "$1")/24" dev eth0
+}
+
+boot() {
+  local machine
+  for machine in "${machines[@]}"; do
+    exec_in_group "$machine" systemd-nspawn --quiet --directory "$lab/$machine/root" \
+      --machine "$network-$machine" --hostname "$machine" --register=no --keep-unit --console=pipe \
+      --network-namespace-path "/run/netns/$network-$machine" --resolv-conf=off \
+      --capability=CAP_BPF,CAP_PERFMON,CAP_NET_ADMIN \
+      --system-call-filter='bpf perf_event_open fanotify_init fanotify_mark' \
+      --boot >>"$lab/log/$machine.log" 2>&1 &
+    echo $! >"$lab/run/$machine.pid"
+  done
+  for machine in "${machines[@]}"; do
+    patiently on "$machine" systemctl is-active --quiet multi-user.target
+  done
+}
+
+shut_down() {
+  local machine
+  for machine in "${machines[@]}"; do kill "$(cat "$lab/run/$machine.pid")"; done
+  for machine in "${machines[@]}"; do
+    wait "$(cat "$lab/run/$machine.pid")" || true
+    expect kill_group "$machine"
+  done
+}
+
+clean_up() {
+  local machine status=$?
+  for machine in "${machines[@]}"; do
+    [ $status = 0 ] || on "$machine" journalctl --no-pager --grep 'WARN|ERROR' --lines 5 --unit 'tiercel-*' || true
+    expect kill_group "$machine"
+    umount --lazy --recursive "$lab/$machine" || true
+    ip netns delete "$network-$machine" || true
+  done
+  down
+}
+
+as_root() { # as_root MACHINE SCRIPT
+  outside ssh -F none -i "$lab/keys/login" -o BatchMode=yes -o LogLevel=error \
+    -o StrictHostKeyChecking=no -o UserKnownHostsFile=/dev/null "root@$(address_of "$1")" \
+    "set -eo pipefail; exec 2>&1; $2"
+}
+
+# follow MACHINE TEXT [SED_SCRIPT]: runs the blocks of the tutorial that contain the text. The script
+# of sed fills in what a reader pastes. The output is shown without its secrets, and kept in `printed`.
+follow() {
+  local commands
+  commands=$(documented "docs/tutorials/$tutorial.md" test-hosts "$2" | sed "${3:-}")
+  as_root "$1" "$commands" | tee "$lab/printed" |
+    sed -E 's/(--token|echo) [^ ]+/\1 TOKEN/; s/(#link=admin).*/\1.SECRET/'
+}
+
+printed_token() { grep -oP '(--token|^echo) \K\S+' "$lab/printed"; }
+ctl() { on aggregator-1 tiercelctl "$@"; }
+is_in_chat() { grep -F '"receiver": "slack"' "$lab/received.jsonl" | grep -F "$1"; }
+
+are_agents_healthy() { # are_agents_healthy NUMBER
+  ctl agents list --output json | jq --exit-status --slurp --argjson number "$1" \
+    'length == $number and all(.state == "connected" and all(.components[]; .state == "ok"))'
+}
+
+check_quiet() {
+  local machine
+  patiently are_agents_healthy 4
+  for machine in "${aggregators[@]}"; do patiently on "$machine" tiercelctl cluster doctor; done
+  ctl alerts list --output json --limit 1000 |
+    jq --raw-output '"\(.priority) \(.rule) on \(.hostname): \(.output)"' >"$lab/alerts"
+  grep -q 'Payment key read' "$lab/alerts"
+  ! grep -vE "^\w+ ($announced) on (test-2|web-[12]):" "$lab/alerts" || fail 'these alerts are unexpected'
+}
+
+[ -e target/packages/SHA256SUMS ] || fail "no packages; run 'make packages'"
+mkdir -p "$lab"/{run,log,keys}
+trap clean_up EXIT
+ssh-keygen -q -t ed25519 -N '' -f "$lab/keys/login"
+echo '127.0.0.1 localhost' >"$lab/hosts"
+for number in "${!machines[@]}"; do
+  echo "10.77.0.$((11 + number)) ${machines[$number]}.example.org ${machines[$number]}"
+done >>"$lab/hosts"
+
+ip netns add "$network"
+ip -n "$network" link add bridge up type bridge
+ip -n "$network" address add "$gateway/24" dev bridge
+touch "$lab/received.jsonl"
+exec_in_group servers ip netns exec "$network" python3 dev/lab/server.py "$lab/received.jsonl" /dev/null \
+  >"$lab/log/server.log" 2>&1 &
+disown
+for machine in "${machines[@]}"; do create_machine "$machine"; done
+boot
+
+tutorial=hosts
+step 'install the packages'
+for machine in "${aggregators[@]}"; do follow "$machine" 'apt install ./tiercel-aggregator' >/dev/null; done
+for machine in web-1 web-2 aggregator-{1,2}; do follow "$machine" 'apt install ./tiercel-agent' >/dev/null; done
+
+step 'four commands to the first alert in the chat'
+follow aggregator-1 'tiercel-aggregator init'
+token=$(printed_token)
+# Two aggregators have agents, which must not mistake the following commands for an attack.
+for machine in web-1 aggregator-{1,2}; do follow "$machine" 'tiercel-agent join' "s|TOKEN|$token|"; done
+patiently are_agents_healthy 3
+echo "http://$gateway/slack" | follow aggregator-1 'receiver add'
+is_in_chat 'Test of the receiver chat' >/dev/null
+follow web-1 'cat /etc/shadow'
+patiently is_in_chat 'cat /etc/shadow'
+follow aggregator-1 'incidents queue'
+
+step 'four more commands to three members'
+for machine in aggregator-{2,3}; do
+  follow aggregator-1 'cluster add' "s/aggregator-2/$machine/"
+  follow "$machine" 'tiercel-aggregator join' "s|TOKEN|$(printed_token)|"
+done
+follow aggregator-3 'cluster doctor'
+
+tutorial=first-rule
+step 'a first rule without an edit on the node'
+follow aggregator-1 'rules keygen'
+public_key=$(tail -n 1 "$lab/printed")
+follow aggregator-1 'token create'
+follow web-2 'tiercel-agent join' "s|TOKEN|$(printed_token)|; s|PUBLIC_KEY|$public_key|"
+patiently are_agents_healthy 4
+follow aggregator-1 '- rule:'
+follow aggregator-1 'rules push'
+follow web-2 'cat /srv'
+patiently is_in_chat 'Payment key read'
+check_quiet
+
+step 'all hosts are restarted'
+shut_down
+boot
+for machine in web-1 web-2 aggregator-{1,2}; do
+  patiently on "$machine" curl --silent --fail http://127.0.0.1:8765/readyz
+done
+# The cluster reports a missing agent or a degraded component only after a minute.
+sleep 75
+check_quiet
+
+step 'the others notify while the first member is down'
+on aggregator-1 systemctl stop tiercel-aggregator
+as_root web-2 'tac /etc/shadow >/dev/null'
+patiently is_in_chat 'tac /etc/shadow'
+step passed
