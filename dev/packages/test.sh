@@ -67,7 +67,8 @@ expect has_alert 'head -n 1 /etc/shadow'
 say 'upgrade the aggregator, back up and restore'
 follow upgrading
 follow backup
-inside tiercelctl findings list | grep 'Sensitive file read'
+# A manual backup has the incidents, but not the history, from which findings are listed.
+inside tiercelctl incidents list | grep 'Sensitive file read'
 expect inside bash -c '</dev/tcp/127.0.0.1/8765'
 inside systemd-run --quiet --wait -p StandardOutput=null tail -n 1 /etc/shadow
 expect has_alert 'tail -n 1 /etc/shadow'

@@ -103,6 +103,9 @@ fn leader_confirms_a_jump_after_a_day() {
         return;
     };
 
+    // There is no jump unless the log has a time from before it.
+    site.expect("tiercelctl agents token create", "");
+
     // A member that has just started follows its clock at once. The new token brings that time into
     // the log.
     let mut restart_at = |seconds: i64| {

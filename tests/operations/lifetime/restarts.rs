@@ -37,6 +37,8 @@ fn members_start_with_a_missing_secret_or_a_broken_file() {
     for member in site.members.clone() {
         let receivers = &mut site.machine(&member).config["receivers"];
         receivers.as_array_mut().unwrap().push(chat.clone());
+        site.machine(&member).config["route"]["routes"] =
+            json!([{"receiver": "chat", "matchers": ["rule = Unused"]}]);
     }
     site.start_members();
     site.add_agent("web");
