@@ -68,7 +68,7 @@ say 'upgrade the aggregator, back up and restore'
 follow upgrading
 follow backup
 # A manual backup has the incidents, but not the history, from which findings are listed.
-inside tiercelctl incidents list | grep 'Sensitive file read'
+inside tiercelctl incidents list --output json | grep -c 'Sensitive file read'
 expect inside bash -c '</dev/tcp/127.0.0.1/8765'
 inside systemd-run --quiet --wait -p StandardOutput=null tail -n 1 /etc/shadow
 expect has_alert 'tail -n 1 /etc/shadow'
