@@ -116,7 +116,7 @@ impl Cli {
     /// Runs the subcommand. Those that get `connection` instead of a client create the client
     /// themselves, because some of their commands need no server.
     pub(crate) async fn run(&self) -> anyhow::Result<()> {
-        let connection = &self.connection.clone().or_that_of_member();
+        let connection = &self.connection.clone().with_defaults_of_member();
         let client = || Client::new(connection);
         let output = &mut Output::new(self.output);
         match &self.command {

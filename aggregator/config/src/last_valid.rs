@@ -4,9 +4,7 @@
 //! The node keeps a copy of its last valid file in `data_dir`. A node without that copy has never
 //! run, and refuses an invalid file.
 
-use std::fs::{self, OpenOptions};
-use std::io::{self, Write as _};
-use std::os::unix::fs::OpenOptionsExt as _;
+use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -16,8 +14,8 @@ use tiercel_config::{Document, environment};
 
 use crate::raw::{RawConfig, RawSharedConfig};
 use crate::{
-    Config, DEFAULT_DATA_DIR, SharedConfig, VARIABLE_PREFIX, has_shared_sections, read_shared,
-    validate,
+    Config, DEFAULT_DATA_DIR, SharedConfig, VARIABLE_PREFIX, has_shared_sections, private_file,
+    read_shared, validate,
 };
 
 const FILE_NAME: &str = "last-valid.yaml";
@@ -113,20 +111,8 @@ fn heading(path: &Path) -> String {
 /// contain secrets.
 pub(crate) fn keep(path: &Path, text: &str, data_dir: &Path) {
     let copy = data_dir.join(FILE_NAME);
-    let partial = copy.with_extension("partial");
-    let write = || -> io::Result<()> {
-        let mut file = OpenOptions::new()
-            .write(true)
-            .create(true)
-            .truncate(true)
-            .mode(0o600)
-            .open(&partial)?;
-        file.write_all((heading(path) + text).as_bytes())?;
-        file.sync_all()?;
-        fs::rename(&partial, &copy)
-    };
 
-    if let Err(error) = write() {
+    if let Err(error) = private_file::write(&copy, &(heading(path) + text)) {
         tracing::warn!(%error, file = %copy.display(), "failed to keep a copy of the configuration");
     }
 }

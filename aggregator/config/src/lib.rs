@@ -10,6 +10,7 @@
 //! it and applies the defaults, and [`sync`] keeps the file and the cluster in step.
 
 mod last_valid;
+mod private_file;
 mod raw;
 mod secrets;
 mod shared;

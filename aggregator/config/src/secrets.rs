@@ -4,15 +4,17 @@
 //! configuration has only its path, so the secret is in neither the Raft log nor a backup. A member
 //! that lacks the file copies it from another member.
 
-use std::fs::{self, DirBuilder, File, OpenOptions};
-use std::io::{self, Write as _};
-use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
+use std::fs::{self, DirBuilder, File};
+use std::io;
+use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use tiercel_raft::Cluster;
 use tracing::{info, warn};
 use uuid::Uuid;
+
+use crate::private_file;
 
 /// A name is a UUID in hexadecimal digits.
 const NAME_CHARS: usize = 32;
@@ -131,17 +133,7 @@ impl SecretFiles {
             .create(&self.directory)?;
 
         let path = self.directory.join(name);
-        let incomplete = path.with_extension("new");
-        let mut file = OpenOptions::new()
-            .write(true)
-            .create(true)
-            .truncate(true)
-            .mode(0o600)
-            .open(&incomplete)?;
-        file.write_all(secret.as_bytes())?;
-        file.sync_all()?;
-
-        fs::rename(&incomplete, &path)?;
+        private_file::write(&path, secret)?;
         File::open(&self.directory)?.sync_all()?;
         Ok(path)
     }

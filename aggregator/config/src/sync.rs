@@ -81,7 +81,7 @@ pub fn start(
 pub async fn wait_for_routes(cluster: &Cluster, current: &CurrentConfig, secrets: &SecretFiles) {
     let mut logged_at = Instant::now();
     while current.get().is_absent() {
-        // The log has all versions, and an early one may lack the routes of today.
+        // A new node applies each version in the log, and must not route alerts by an old version.
         if cluster.catch_up().await.is_ok() {
             secrets.synchronize(cluster).await;
             let is_reload = false;

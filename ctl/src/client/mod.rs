@@ -75,19 +75,19 @@ pub(crate) struct Connection {
 impl Connection {
     /// Lets root on a member work without any setting. Whoever names a CA or credentials gets
     /// nothing from the member, and so cannot become admin by accident.
-    pub(crate) fn or_that_of_member(self) -> Self {
+    pub(crate) fn with_defaults_of_member(self) -> Self {
         let directory = Path::new(MEMBER_ADMIN_DIRECTORY);
-        let is_set = [&self.ca, &self.cert, &self.key, &self.token_file]
+        let has_own_files = [&self.ca, &self.cert, &self.key, &self.token_file]
             .iter()
             .any(|file| file.is_some());
-        let member = fs::read_to_string(directory.join("server")).ok();
-        let Some(member) = member.filter(|_| !is_set) else {
+        let member_url = fs::read_to_string(directory.join("server")).ok();
+        let Some(member_url) = member_url.filter(|_| !has_own_files) else {
             return self;
         };
 
         Self {
             server: if self.server == SERVER_DEFAULT {
-                member.trim().to_owned()
+                member_url.trim().to_owned()
             } else {
                 self.server
             },

@@ -12,7 +12,7 @@ use crate::import;
 use crate::output::{Output, lines, optional, warn};
 use crate::table::Table;
 
-const CONFIG: &str = "/api/v1/config";
+pub(super) const CONFIG: &str = "/api/v1/config";
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum ConfigCommand {

@@ -77,7 +77,7 @@ pub(crate) async fn keys(
         .read_for(&member)
         .map_err(|error| unreadable_keys(&error))?;
 
-    // The keys leave only if the audit log has that.
+    // If the audit log cannot record the handover, the keys are not sent.
     let author = Author::new(AuthorKind::Member, &*member.name);
     let change = Change::new("fetch keys of the cluster", token.node, "", "");
     api.view

@@ -5,7 +5,6 @@ use std::path::PathBuf;
 use anyhow::Context as _;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-
 use tiercel_certs::KeyPairFiles;
 use tiercel_http_client::{HttpClient, HttpOptions, RequestBuilder, read_text};
 

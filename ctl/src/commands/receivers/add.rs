@@ -13,9 +13,8 @@ use tiercel_rest::{
 
 use super::RECEIVERS;
 use crate::client::Client;
+use crate::commands::config::CONFIG;
 use crate::output::{Output, message, warn, yaml};
-
-const CONFIG: &str = "/api/v1/config";
 
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 const DELIVERY_TIMEOUT: Duration = Duration::from_secs(45);
