@@ -184,7 +184,7 @@ def helm_values():
         comment = []
 
     yield "# Values of the Helm chart"
-    yield "The chart also accepts [the values of Falco's chart](../tutorials/kubernetes.md#replace-falco)."
+    yield "The chart also accepts [the values of Falco's chart](falco.md#values-of-falcos-chart)."
     yield table(["value", "default", "meaning"], rows)
 
 

@@ -137,7 +137,7 @@ END
   refused 'Change the volumes' helm upgrade falco deploy/helm/tiercel -n falco --reuse-values \
     --set aggregator.persistence.storageClassName=directory
   class=directory run_documented \
-    <(sed -E 's/(-n|namespace|upgrade) tiercel\b/\1 falco/g' "$root/docs/tutorials/kubernetes.md") \
+    <(sed -E 's/(-n|namespace|upgrade) tiercel\b/\1 falco/g' "$root/docs/tasks/chart-members.md") \
     test-cluster 'class:-fast'
   expect falco_shows tuned=yes alerts list --output json
   falco_shows slack receiver list

@@ -57,6 +57,7 @@ stop() { # stop NUMBER
 
 manages_its_configuration() { on 1 tiercelctl config show --output json | grep '"from_files":false'; }
 doctor_says() { { on 1 tiercelctl cluster doctor || true; } | grep -F "$1"; }
+check_says() { on "$1" tiercel-aggregator check 2>&1 | grep -F "$2"; } # check_says NUMBER TEXT
 has_received() { grep -F "\"receiver\": \"$1\"" received | grep -F "$2"; } # has_received PATH TEXT
 add_webhook() { echo "$2" | on "$1" tiercelctl receiver add "$3" webhook --secret url "${@:4}"; }
 
@@ -126,10 +127,22 @@ on 1 tiercelctl config show >config.yaml
 ! grep -e -secret backup config.yaml ./*.log || fail 'a secret has leaked'
 expect on 1 tiercelctl cluster doctor
 
+step 'no receiver is lost if several are added at the same time'
+for number in 1 2 3; do
+  wait_until 60 add_webhook $number http://10.0.0.254/ "parallel-$number" --no-test &
+  additions+=($!)
+done
+for addition in "${additions[@]}"; do wait "$addition"; done
+on 1 tiercelctl config show >config.yaml
+[ "$(grep -c 'name: parallel-' config.yaml)" = 3 ] || fail 'a receiver is lost'
+
 step 'a receiver without a route, and a secret that only root can read'
 sed 's/^receivers:$/&\n  - {name: forgotten, stdout: {}}/' config.yaml | on 1 tiercelctl config apply -
 expect doctor_says 'no route uses the receiver `forgotten`'
+expect check_says 3 'no route uses the receiver `forgotten`'
 stop 3
+on 3 sh -c 'chown root /var/lib/tiercel/aggregator/secrets/*'
+refused 'secrets/[0-9a-f]*: Permission denied' on 3 tiercel-aggregator check
 on 3 sh -ec 'echo http://10.0.0.254/ >/etc/tiercel/secrets/url; chmod 600 /etc/tiercel/secrets/url
   echo "route: {receiver: a}
 receivers: [{name: a, webhook: {url_file: /etc/tiercel/secrets/url}}]" >>/etc/tiercel/aggregator.yaml'

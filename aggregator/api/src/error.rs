@@ -194,7 +194,7 @@ impl From<UserActionError> for ApiError {
                 message,
                 hint: "choose a lower role".to_owned(),
             },
-            UserActionError::Outdated => Self::Rejected {
+            UserActionError::Outdated | UserActionError::ConfigChanged => Self::Rejected {
                 message,
                 hint: "repeat the request".to_owned(),
             },

@@ -9,6 +9,7 @@
 //! Start with [`Config::parse`]. `raw.rs` describes the file as it is written, `validate.rs` checks
 //! it and applies the defaults, and [`sync`] keeps the file and the cluster in step.
 
+mod in_use;
 mod last_valid;
 mod private_file;
 mod raw;
@@ -40,6 +41,7 @@ use tracing::warn;
 
 use self::raw::{RawConfig, RawSharedConfig};
 
+pub use in_use::SharedCheck;
 pub use secrets::SecretFiles;
 pub use shared::{ConfigStatus, CurrentConfig, NoQuorum, SharedConfig, Watchdog};
 

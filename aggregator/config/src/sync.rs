@@ -15,7 +15,7 @@ use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, error, info, warn};
 
-use crate::{Config, ConfigStatus, CurrentConfig, SecretFiles, SharedConfig, last_valid};
+use crate::{Config, ConfigStatus, CurrentConfig, SecretFiles, SharedConfig, in_use, last_valid};
 
 /// How often the file is read, and unusable receivers are tried again. A changed file is used only
 /// when two reads in a row agree, because an editor may still be writing it.
@@ -68,7 +68,7 @@ pub fn start(
     tokio::spawn(follow_versions(
         cluster.clone(),
         current.clone(),
-        SecretFiles::new(&config.data_dir),
+        config.data_dir.clone(),
         hangup()?,
         stop.clone(),
     ));
@@ -101,10 +101,11 @@ pub async fn wait_for_routes(cluster: &Cluster, current: &CurrentConfig, secrets
 async fn follow_versions(
     cluster: Cluster,
     current: CurrentConfig,
-    secrets: SecretFiles,
+    data_dir: PathBuf,
     mut hangup: Signal,
     stop: CancellationToken,
 ) {
+    let secrets = SecretFiles::new(&data_dir);
     let mut version = cluster.config_version();
     // The version may have changed since the node started, so the first round does not wait.
     version.mark_changed();
@@ -120,6 +121,7 @@ async fn follow_versions(
         secrets.synchronize(&cluster).await;
         use_version(&cluster, &current, is_reload).await;
         report_health(&cluster, &current);
+        in_use::keep_copy(current.get(), &data_dir).await;
     }
 }
 
@@ -356,6 +358,7 @@ impl FileWatcher {
                 digest,
                 changes: changes.into(),
                 file_of: Some(node),
+                based_on: None,
             };
 
             let author = Author::new(AuthorKind::Member, self.cluster.name());

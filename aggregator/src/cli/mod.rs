@@ -10,7 +10,7 @@ use std::str::FromStr as _;
 use clap::{Args, CommandFactory as _, Parser, Subcommand};
 use tiercel_aggregator::app;
 use tiercel_aggregator::backups::history_of;
-use tiercel_aggregator_config::{Config, DEFAULT_PATH};
+use tiercel_aggregator_config::{Config, DEFAULT_PATH, SharedCheck};
 use tiercel_cli::Generate;
 use tiercel_cli::logging::{self, LogFormat};
 use tiercel_history::{Contents, History};
@@ -254,6 +254,20 @@ fn check(arguments: &ConfigArguments) -> anyhow::Result<()> {
         eprintln!("{warning}\n");
     }
     app::check(&config)?;
+
+    match config.check_shared_in_use()? {
+        SharedCheck::InFile => {}
+        SharedCheck::NotReceived => eprintln!(
+            "warning: routes and receivers are not checked, because this member has not got them \
+             from the cluster yet"
+        ),
+        SharedCheck::Valid(warnings) => {
+            for warning in warnings {
+                eprintln!("{warning}\n");
+            }
+            println!("routes and receivers of the cluster: ok");
+        }
+    }
     println!("{}: ok", arguments.config.display());
     Ok(())
 }

@@ -36,4 +36,7 @@ pub enum UserActionError {
     UsesOidc,
     #[error("a token cannot have a higher role than its user")]
     ExceedsRole,
+    /// The configuration is an edit of a version that is no longer current.
+    #[error("somebody else has changed the configuration meanwhile; this change was not applied")]
+    ConfigChanged,
 }

@@ -49,6 +49,9 @@ pub(crate) enum ConfigCommand {
     /// Convert a configuration to a part of aggregator.yaml, or Falco's Helm values to those of
     /// Tiercel, and list what has no equivalent. Secrets are not printed.
     Import(import::ImportArguments),
+    /// Report what stays and what changes if Tiercel's Helm chart replaces a release of Falco's
+    /// chart. Needs no cluster. Fails if the chart would refuse the values.
+    Preview(import::PreviewArguments),
 }
 
 pub(crate) async fn run(
@@ -66,6 +69,7 @@ pub(crate) async fn run(
             rollback(&client()?, *number, *dry_run, output).await
         }
         ConfigCommand::Import(arguments) => import::run(arguments, output),
+        ConfigCommand::Preview(arguments) => import::preview(arguments, output),
     }
 }
 
@@ -85,6 +89,7 @@ async fn apply(
         text: import::read(file)?,
         file: file.display().to_string(),
         dry_run,
+        based_on: None,
     };
     post(client, &config, output).await
 }
@@ -114,6 +119,7 @@ async fn rollback(
         text: get(client, Some(version)).await?.text,
         file: format!("version {version}"),
         dry_run,
+        based_on: None,
     };
     post(client, &config, output).await
 }

@@ -58,7 +58,7 @@ pub(super) fn convert(
 
     // Each step adds to the values of our chart in `target`. The converter tracks what has been
     // read, so that the rest can be reported at the end.
-    let mut target = json!({});
+    let mut target = json!({"falcoName": "falco"});
     copy_object_values(&values, converter, &mut target)?;
     convert_web_ui(&values, converter, &mut target);
     converter.apply(&table, &values, &mut target);
@@ -76,7 +76,7 @@ pub(super) fn convert(
 }
 
 /// Parses values as Helm does: unlike with [`parse`], a quoted `"true"` remains a text.
-fn parse_values(text: &str) -> anyhow::Result<Value> {
+pub(super) fn parse_values(text: &str) -> anyhow::Result<Value> {
     // The error must not quote the file, which contains secrets.
     let values = serde_saphyr::from_str::<Value>(text)
         .map_err(|error| anyhow!("{}", error.without_snippet()))?;

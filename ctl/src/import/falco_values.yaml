@@ -9,7 +9,6 @@ image.registry: {docker.io: "", else: "- set `images`"}
 image.repository: {falcosecurity/falco: "", falcosecurity/falco-no-driver: "", else: "- set `images`"}
 image.pullPolicy: {ifnotpresent: "", else: "- set `images`"}
 image.else: "- set `images`"
-nameOverride: "- set `fullnameOverride`"
 extra.else: "- set `agent.config`"
 extraArgs: "- set `agent.config`"
 mounts.enforceProcMount: ""
@@ -152,10 +151,7 @@ falcosidekick.podSecurityPolicy: ""
 falcosidekick.testConnection: ""
 falcosidekick.global: ""
 falcosidekick.grafana.else: ""
-falcosidekick.service.type: {clusterip: "", else: "- set `aggregator.service`"}
-falcosidekick.service.port: {"2801": "", else: "- set `aggregator.service`"}
-falcosidekick.service.annotations: {'{"prometheus.io/scrape":"true"}': "", else: "- set `aggregator.service`"}
-falcosidekick.ingress.enabled: {"false": "", else: "- the input for other senders has no Ingress; see `Replace Falco` in docs/tutorials/kubernetes.md"}
+falcosidekick.ingress.enabled: {"false": "", else: "- the input for other senders has no Ingress; create one for the Service RELEASE-falcosidekick"}
 falcosidekick.ingress.else: ""
 falcosidekick.prometheusRules.enabled: {"false": "", else: "- set `monitoring.prometheusRule`, and route alerts to Alertmanager"}
 falcosidekick.prometheusRules.else: ""

@@ -19,6 +19,7 @@ mod go_template;
 mod input;
 mod labels;
 mod options;
+mod preview;
 mod rule;
 mod secrets;
 mod section;
@@ -39,6 +40,7 @@ use input::{Input, Variables, parse, read_variables};
 use options::merge;
 
 pub(crate) use input::read;
+pub(crate) use preview::{PreviewArguments, preview};
 
 #[derive(Debug, Clone, Args)]
 pub(crate) struct ImportArguments {

@@ -52,6 +52,7 @@ falcosidekick: {enabled: true, replicaCount: 1, webui: {user: 'admin:admin'}, co
 falcoctl: {artifact: {install: {enabled: false}}}
 ",
         expect![[r#"
+            falcoName: falco
             agent:
               resources:
                 limits:
@@ -79,6 +80,8 @@ falcoctl: {artifact: {install: {enabled: false}}}
                       - /run/k3s/containerd/containerd.sock
                       - /run/crio/crio.sock
                       - /run/host-containerd/containerd.sock
+            sidekickService:
+              enabled: true
             rules: both
             aggregator:
               config:
@@ -122,6 +125,9 @@ falcosidekick:
   webui: {ingress: {hosts: [{host: a.example.org}, {host: b.example.org}], tls: [{secretName: tls}]}}
 ",
         expect![[r#"
+            falcoName: falco
+            sidekickService:
+              enabled: true
             ingress:
               host: a.example.org
               tlsSecretName: tls

@@ -1,5 +1,6 @@
 # Values of Falco's chart that shape Kubernetes objects, and the values of this chart that they become. If that one is set too,
 # it wins, except that lists are joined. In the pods, `tiercelctl config import` converts all other values.
+nameOverride: falcoName
 image.pullSecrets: imagePullSecrets
 serviceAccount.imagePullSecrets: imagePullSecrets
 resources: agent.resources
@@ -32,6 +33,12 @@ serviceMonitor.interval: monitoring.serviceMonitor.interval
 serviceMonitor.relabelings: monitoring.serviceMonitor.relabelings
 serviceMonitor.scrapeTimeout: monitoring.serviceMonitor.scrapeTimeout
 grafana.dashboards.enabled: monitoring.dashboards.enabled
+falcosidekick.enabled: sidekickService.enabled
+falcosidekick.fullnameOverride: sidekickService.name
+falcosidekick.service.type: sidekickService.type
+falcosidekick.service.port: sidekickService.port
+falcosidekick.service.annotations: sidekickService.annotations
+falcosidekick.config.tlsserver.deploy: sidekickService.requireToken
 falcosidekick.imagePullSecrets: imagePullSecrets
 falcosidekick.tolerations: aggregator.tolerations
 falcosidekick.nodeSelector: aggregator.nodeSelector

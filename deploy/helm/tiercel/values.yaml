@@ -1,4 +1,4 @@
-# Values of Falco's chart are accepted too: `tiercelctl cluster doctor` shows those without effect. See docs/tutorials/kubernetes.md.
+# Values of Falco's chart are accepted too: `tiercelctl cluster doctor` shows those without effect. See docs/tutorials/falco-kubernetes.md.
 
 # The images REGISTRY/tiercel-agent and REGISTRY/tiercel-aggregator. The default tag is the version of the chart, and
 # in a release also the digest.
@@ -19,6 +19,9 @@ imagePullSecrets: []
 fullnameOverride: ""
 # Namespace of all objects. Default: that of the release.
 namespaceOverride: ""
+# For log pipelines and policies that select Falco's pods: the agents get this label `app.kubernetes.io/name` and the container name
+# `falco`, and only they print alerts. Default: `falco` with values of Falco's chart, or if the name of the release contains `falco`.
+falcoName: ""
 
 # `builtin`; `falco` for only the rules of the Falco project, which agents pull from ghcr.io (see `rules.pull` in agent.yaml); or `both`.
 # `auto` is `both` if there are `customRules` or other values of Falco's chart, and otherwise `builtin`.
@@ -52,7 +55,7 @@ agent:
     readOnlyRootFilesystem: true
     capabilities:
       drop: [ALL]
-      # docs/tutorials/kubernetes.md says what each capability is for. Only Linux 5.10 and older need SYS_RESOURCE.
+      # docs/tasks/chart.md says what each capability is for. Only Linux 5.10 and older need SYS_RESOURCE.
       add: [BPF, PERFMON, NET_ADMIN, SYS_PTRACE, DAC_READ_SEARCH, DAC_OVERRIDE, SYS_CHROOT, SYS_RESOURCE]
     # Other types of SELinux, and the default profile of AppArmor, deny access to the host.
     seLinuxOptions: {type: spc_t}
@@ -86,7 +89,7 @@ agent:
 aggregator:
   # 1, 3 or 5; three tolerate the failure of one. Before you reduce it, remove members from the cluster.
   replicas: 3
-  # Keys of aggregator.yaml, such as `route` and `receivers`. By default, notifications are printed to the log.
+  # Keys of aggregator.yaml, such as `route` and `receivers`. By default, the leader prints notifications, except with `falcoName`.
   config: {}
   # Secret whose files are in /etc/tiercel/secrets, for keys such as `url_file`.
   secretName: ""
@@ -119,6 +122,21 @@ aggregator:
   volumeMounts: []
   # Service of the web UI, of the REST API and of the input for Falco.
   service: {type: ClusterIP, annotations: {}}
+
+# A Service of the HTTP input with the name of falcosidekick, for its other senders.
+sidekickService:
+  # Creates the Service. The HTTP input then needs no token, unless `aggregator.service` is reachable from outside of the cluster.
+  enabled: false
+  # Name of the Service. Default: RELEASE-falcosidekick.
+  name: ""
+  # Type of the Service.
+  type: ClusterIP
+  # Port of the Service.
+  port: 2801
+  # Annotations of the Service.
+  annotations: {}
+  # Accept only senders with the token `http-input-token` of the Secret NAME-aggregator.
+  requireToken: false
 
 # A Service of only the web UI, with the name of falcosidekick-ui: RELEASE-falcosidekick-ui.
 uiService: {enabled: false, type: ClusterIP, port: 2802, nodePort: 30282, annotations: {}}

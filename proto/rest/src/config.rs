@@ -81,6 +81,10 @@ pub struct NewConfig {
     /// Only validate the configuration, without applying it.
     #[serde(default)]
     pub dry_run: bool,
+    /// The version of which the text is an edit. The request fails with 409 if another version is
+    /// current. Without it, the text replaces any version.
+    #[serde(default)]
+    pub based_on: Option<u64>,
 }
 
 /// Result of applying a configuration.

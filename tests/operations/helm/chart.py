@@ -1,6 +1,7 @@
 """Renders the chart, and runs the import of its pods with the tiercelctl in the first argument."""
 
 import base64
+import json
 import subprocess
 import sys
 import tempfile
@@ -12,8 +13,8 @@ root = Path(__file__).parents[3]
 CHART = root / "deploy/helm/tiercel"
 
 
-def helm(values, *arguments, verb="template", chart=CHART):
-    command = ["helm", verb, "falco", chart, "--namespace", "falco", "--values", "-", *arguments]
+def helm(values, *arguments, verb="template", chart=CHART, release="falco"):
+    command = ["helm", verb, release, chart, "--namespace", "falco", "--values", "-", *arguments]
     return subprocess.run(command, input=values if isinstance(values, str) else yaml.safe_dump(values), capture_output=True, text=True)
 
 
@@ -24,9 +25,17 @@ def convert(*arguments, text=None):
     return result.stdout
 
 
-def install(values, *arguments, variables={}, chart=CHART):
+def preview(values):
+    """Returns the report of `config preview`, and whether the command has succeeded."""
+    command = [sys.argv[1], "config", "preview", "-", "--output", "json"]
+    result = subprocess.run(command, input=json.dumps(values), capture_output=True, text=True)
+    assert result.stdout, result.stderr
+    return json.loads(result.stdout), result.returncode == 0
+
+
+def install(values, *arguments, variables={}, chart=CHART, release="falco"):
     """Returns the objects by `KIND/NAME` and the configuration of each program, or the error of Helm under `error`."""
-    rendered = helm(values, *arguments, chart=chart)
+    rendered = helm(values, *arguments, chart=chart, release=release)
     if rendered.returncode:
         return {"error": rendered.stderr}
     objects = {f"{it['kind']}/{it['metadata']['name']}": it for it in yaml.load_all(rendered.stdout, yaml.CSafeLoader) if it}

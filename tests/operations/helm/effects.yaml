@@ -161,3 +161,21 @@
   NetworkPolicy/falco-aggregator:
     - "ingress: [{ports: [{port: ingest, protocol: TCP}, {port: api, protocol: TCP}]}, {from: [{podSelector: {matchLabels: {app: prometheus}}}], ports: [{port: http-input, protocol: TCP}]}"
 - {values: {networkPolicy: {enabled: false, scrapers: [{podSelector: {}}]}}, error: [has no effect without networkPolicy.enabled]}
+# What selected Falco's pods, and what sent to falcosidekick, still works. Only the agents print alerts.
+- values: {falcosidekick: {enabled: true, service: {annotations: {prometheus.io/scrape: "true", team: a}}}}
+  DaemonSet/falco-agent: ["app.kubernetes.io/name: falco", "name: falco, ports:", "not name: tiercel,"]
+  Service/falco-falcosidekick: ["port: 2801", "targetPort: http-input", "team: a", not prometheus.io]
+  StatefulSet/falco-aggregator: ["app.kubernetes.io/name: tiercel"]
+  agent: ["stdout: {enabled: true, format: json}"]
+  aggregator: [not stdout, not token_file]
+- values: {nameOverride: ids, falcosidekick: {enabled: true, fullnameOverride: sidekick, service: {type: NodePort, port: 80}, webui: {enabled: true}}}
+  DaemonSet/falco-agent: ["app.kubernetes.io/name: ids", "name: falco, ports:"]
+  Service/sidekick: ["port: 80", "type: NodePort"]
+  Service/sidekick-ui: ["port: 2802"]
+- {values: {tty: true}, release: security, DaemonSet/security-agent: ["app.kubernetes.io/name: falco"], aggregator: [not stdout, http-input-token]}
+- {values: {}, release: tiercel, DaemonSet/tiercel-agent: ["app.kubernetes.io/name: tiercel", "name: agent, ports:"], aggregator: [stdout, http-input-token]}
+# The HTTP input is not opened further than that of falcosidekick was.
+- {values: {falcosidekick: {enabled: true, config: {tlsserver: {deploy: true}}}}, aggregator: [http-input-token]}
+- {values: {falcosidekick: {enabled: true}, aggregator: {service: {type: LoadBalancer}}}, aggregator: [http-input-token]}
+- {values: {falcosidekick: {enabled: true}, sidekickService: {requireToken: true}}, aggregator: [http-input-token]}
+- {values: {falcosidekick: {enabled: false}}, aggregator: [http-input-token]}

@@ -6,6 +6,7 @@ Usage: test.py TIERCELCTL install|reuse-values
 import base64
 import functools
 import json
+import re
 import shutil
 import subprocess
 import sys
@@ -15,12 +16,13 @@ from pathlib import Path
 import jsonschema
 import kubernetes_validate
 import yaml
-from chart import CHART, convert, helm, install, root
+from chart import CHART, convert, helm, install, preview, root
 
 VERSIONS = ["1.30", "1.31", "1.32", "1.33", "1.34"]
 # These APIs add objects for which Kubernetes has no schema.
 APIS = ["monitoring.coreos.com/v1", "gateway.networking.k8s.io/v1", "security.openshift.io/v1"]
 OF_CLUSTER = ["ClusterRole", "ClusterRoleBinding", "PriorityClass", "SecurityContextConstraints"]
+OF_FALCO = {"falco", "falcosidekick", "driver", "responseActions", "nameOverride"}
 
 # The library would parse all definitions of Kubernetes again for each manifest.
 kubernetes_validate.utils.schema_contents = functools.cache(kubernetes_validate.utils.schema_contents)
@@ -76,6 +78,27 @@ def pods(objects):
     return [kept, placement, specs[0]["containers"][0]["env"], {**objects["agent"], "outputs": outputs}]
 
 
+def check_preview(values, objects):
+    """Compares what `config preview` says about values of Falco with the objects that the chart renders."""
+    report, is_accepted = preview(values)
+    if is_accepted == ("error" in objects):
+        failures.append(f"{values}: the chart says {objects.get('error', 'nothing')}, and the preview {report['refusals']}")
+    if "error" in objects:
+        return
+
+    text = " ".join(report["stays"] + report["changes"])
+    named = set(re.findall(r"(?:DaemonSet|StatefulSet|Service)/[\w-]+", text))
+    of_sidekick = {key for key in objects if key.startswith("Service/") and "sidekick" in key}
+    if named - objects.keys() or of_sidekick - named:
+        failures.append(f"{values}: the preview names {named}, and the chart has {list(objects)}")
+
+    pod = next(it for key, it in objects.items() if key.startswith("DaemonSet/"))["spec"]["template"]
+    label, container = pod["metadata"]["labels"]["app.kubernetes.io/name"], pod["spec"]["containers"][0]["name"]
+    has_token = "token_file" in objects["aggregator"].get("http_input", {})
+    if f"name={label} and the container {container}." not in text or ("without a token" in text) == has_token:
+        failures.append(f"{values}: the preview is wrong about the pods or the token: {text}")
+
+
 def check_installations(cases):
     for name, values in cases.items():
         validate(name, values, VERSIONS)
@@ -86,7 +109,10 @@ def check_installations(cases):
     subprocess.run(["helm", "lint", "--strict", "--quiet", CHART], check=True)
 
     for case in read("effects.yaml"):
-        objects = install(case.pop("values"), *case.pop("arguments", []), variables=case.pop("variables", {}))
+        values = case.pop("values")
+        objects = install(values, *case.pop("arguments", []), variables=case.pop("variables", {}), release=case.pop("release", "falco"))
+        if values.keys() & OF_FALCO:
+            check_preview(values, objects)
         for key, expected in case.items():
             found = objects["error"] if "error" in objects else flow(objects.get(key))
             for text in expected:

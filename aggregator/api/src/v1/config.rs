@@ -66,6 +66,7 @@ pub(crate) async fn apply(
         text,
         file,
         dry_run,
+        based_on,
     } = body;
 
     // The current text comes from the replicated state: this node may still use an earlier version.
@@ -107,6 +108,7 @@ pub(crate) async fn apply(
             changes,
             // The version comes from a user, not from a member's file.
             file_of: None,
+            based_on,
         };
         apply_user_action(&api, &sender, UserAction::ApplyConfig(new)).await?;
     }

@@ -25,6 +25,8 @@ pub struct NewConfig {
     pub changes: Text,
     /// The member whose file has this configuration; `None` if a user applies it.
     pub file_of: Option<u64>,
+    /// The version that was edited. The configuration is refused if another version is current.
+    pub based_on: Option<u64>,
 }
 
 impl NewConfig {
@@ -87,6 +89,15 @@ impl ConfigVersions {
         self.files
             .values()
             .any(|file| *file != NewConfig::NO_SECTIONS)
+    }
+
+    /// Whether the configuration would undo a change that was made after its author had read it.
+    /// A repeated proposal undoes nothing, because its content is current.
+    pub(crate) fn conflicts_with(&self, new: &NewConfig) -> bool {
+        let (Some(based_on), Some(current)) = (new.based_on, self.current()) else {
+            return false;
+        };
+        based_on != current.number && new.digest != current.digest
     }
 
     /// Makes the configuration the current version, and returns the entry for the audit log.
@@ -176,6 +187,7 @@ mod tests {
                     digest,
                     changes: "".into(),
                     file_of,
+                    based_on: None,
                 },
                 &ada(),
                 UnixMillis(1),
@@ -248,6 +260,26 @@ mod tests {
         ]);
     }
 
+    #[test]
+    fn second_edit_of_one_version_conflicts_with_the_first() {
+        let edit = |digest, based_on| NewConfig {
+            text: "".into(),
+            digest,
+            changes: "".into(),
+            file_of: None,
+            based_on,
+        };
+        let mut config = ConfigVersions::default();
+        config.apply(edit(1, None), &ada(), UnixMillis(1));
+        assert!(!config.conflicts_with(&edit(2, Some(1))));
+
+        config.apply(edit(2, Some(1)), &ada(), UnixMillis(2));
+
+        assert!(config.conflicts_with(&edit(3, Some(1))));
+        assert!(!config.conflicts_with(&edit(2, Some(1))), "a repetition");
+        assert!(!config.conflicts_with(&edit(3, None)));
+    }
+
     /// A user applies 200 configurations, which differ in their digests. Only the newest versions
     /// are kept, and even fewer keep their text. The current version is among them.
     #[test]
@@ -260,6 +292,7 @@ mod tests {
                     digest,
                     changes: "".into(),
                     file_of: None,
+                    based_on: None,
                 },
                 &ada(),
                 UnixMillis(1),

@@ -154,6 +154,7 @@ fn commands() -> Vec<Command> {
         digest: 1,
         changes: "route".into(),
         file_of: Some(1),
+        based_on: None,
     };
     let configured = Command::UserAction {
         at,

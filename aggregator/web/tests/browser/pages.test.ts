@@ -324,6 +324,7 @@ test("an admin sees the agents of each node, and adds a node", async () => {
     "0",
     "1",
   ]);
+  await admin.getByLabel("It already has a certificate").check();
   await admin
     .getByLabel("Name in its certificate")
     .fill(await admin.locator("td").first().innerText());

@@ -225,14 +225,10 @@ async fn apply(client: &Client, config: &Value, previous: &Config) -> anyhow::Re
         text: yaml(config)?,
         file: "the new configuration".to_owned(),
         dry_run: false,
+        based_on: Some(previous.version),
     };
     let change: ConfigChange = client.post(CONFIG, &new).await?;
     warn(&change.warnings);
-    ensure!(
-        change.version <= previous.version + 1,
-        "the configuration was changed by somebody else at the same time, and one of the changes may \
-         be lost\nhint: see `tiercelctl config history`"
-    );
 
     if previous.text.starts_with('#')
         || previous.text.contains("\n#")

@@ -1,14 +1,18 @@
 {{- define "tiercel.name" }}{{ default .Release.Name .Values.fullnameOverride | trunc 40 | trimSuffix "-" }}{{ end }}
 {{- define "tiercel.namespace" }}{{ default .Release.Namespace .Values.namespaceOverride }}{{ end }}
 
-{{/* Labels by which services and policies select pods. The argument is a list: the component and the root. */}}
+{{/*
+Labels by which services and policies select pods. The argument is a list: the component and the root. The label with the name is
+not among them, because it depends on the values, and the selector of a DaemonSet cannot change.
+*/}}
 {{- define "tiercel.selector" -}}
-{{- dict "app.kubernetes.io/name" "tiercel" "app.kubernetes.io/instance" (last .).Release.Name "app.kubernetes.io/component" (first .) | toJson }}
+{{- dict "app.kubernetes.io/part-of" "tiercel" "app.kubernetes.io/instance" (last .).Release.Name "app.kubernetes.io/component" (first .) | toJson }}
 {{- end }}
 
 {{/* The same with more labels, which can be a third item in the middle. */}}
 {{- define "tiercel.labels" -}}
-{{- $own := dict "app.kubernetes.io/version" (last .).Chart.AppVersion "app.kubernetes.io/managed-by" (last .).Release.Service }}
+{{- $name := eq (first .) "agent" | ternary (last .).Values.falcoName "" | default "tiercel" }}
+{{- $own := dict "app.kubernetes.io/name" $name "app.kubernetes.io/version" (last .).Chart.AppVersion "app.kubernetes.io/managed-by" (last .).Release.Service }}
 {{- merge (include "tiercel.selector" . | fromJson) $own (eq (len .) 3 | ternary (index . 1) dict | default dict) | toJson }}
 {{- end }}
 
@@ -91,6 +95,21 @@ kind: ClusterRoleBinding
 {{ $metadata }}
 roleRef: {apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: {{ $namespace }}-{{ first . }}}
 subjects: [{kind: ServiceAccount, name: {{ first . }}, namespace: {{ $namespace }}}]
+{{- end }}
+
+{{/* The name that the chart of falcosidekick gives its Service. That of the web UI has the suffix `-ui`. */}}
+{{- define "tiercel.sidekickName" -}}
+{{- $ofRelease := contains "falcosidekick" .Release.Name | ternary .Release.Name (printf "%s-falcosidekick" .Release.Name) }}
+{{- .Values.sidekickService.name | default $ofRelease | trunc 63 | trimSuffix "-" }}
+{{- end }}
+
+{{/*
+Not empty if the HTTP input accepts alerts without a token, as falcosidekick does. The Service of the aggregators has that port
+too, so the token stays if that Service leads out of the cluster.
+*/}}
+{{- define "tiercel.hasOpenInput" -}}
+{{- $service := .Values.sidekickService }}
+{{- if and $service.enabled (not $service.requireToken) (eq .Values.aggregator.service.type "ClusterIP") }}yes{{ end }}
 {{- end }}
 
 {{/* The port of the agents for audit events in `agent.config`, or nothing. */}}

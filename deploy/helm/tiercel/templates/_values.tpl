@@ -33,6 +33,7 @@ read from their copy. `.Values.ofFalco` gets the values that are not ours, of wh
       {{- else if kindIs "slice" $value }}{{ $_ := set $section $key (concat $own $value | uniq) }}{{ end }}
     {{- end }}
   {{- end }}
+  {{- if and (not .Values.falcoName) (or .Values.ofFalco (contains "falco" .Release.Name)) }}{{ $_ := set .Values "falcoName" "falco" }}{{ end }}
   {{- if eq (toString ((($falco.falcosidekick).webui).redis).storageEnabled) "false" }}
     {{- $_ := mergeOverwrite .Values.aggregator (dict "replicas" 1 "persistence" (dict "enabled" false)) }}
   {{- end }}
@@ -82,7 +83,7 @@ Kubernetes refuses a privileged container that forbids the escalation of privile
     {{- end }}
   {{- end }}
 {{- end }}
-{{- $hint := "Keep a release of Falco for this, let it send its alerts to Tiercel (docs/tutorials/kubernetes.md), and remove the value here" }}
+{{- $hint := "Keep a release of Falco for this, let it send its alerts to Tiercel (docs/tasks/http-input.md), and remove the value here" }}
 {{- range without (($falco.falco).load_plugins | default list) "container" "json" "k8saudit" "k8smeta" }}
   {{- fail (printf "falco.load_plugins: %s is not supported, so its rules would not match. %s" . $hint) }}
 {{- end }}

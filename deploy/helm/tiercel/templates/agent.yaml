@@ -15,6 +15,7 @@
 {{- $grpc := dig "outputs" "grpc" dict $config }}
 {{- $readsPods := dig "containers" "kubernetes_api" "enabled" false $config }}
 {{- $readsNode := dig "node" "kubernetes_labels" false $config }}
+{{- $container := empty .Values.falcoName | ternary "agent" "falco" }}
 {{- $certs := .Values.certs }}
 {{- $hasCerts := or ($certs.ca).crt ($certs.server).crt ($certs.server).key ($certs.client).crt ($certs.client).key }}
 {{- if and $grpc.tls (not $certs.existingSecret) (not (and ($certs.ca).crt ($certs.server).crt ($certs.server).key)) }}
@@ -81,7 +82,8 @@ spec:
       annotations:
         # The agent reads its configuration only at the start.
         checksum/config: {{ list $config $imported $certs | toYaml | sha256sum }}
-        {{- range $key, $value := .Values.agent.podAnnotations }}
+        kubectl.kubernetes.io/default-container: {{ $container }}
+        {{- range $key, $value := omit (.Values.agent.podAnnotations | default dict) "kubectl.kubernetes.io/default-container" }}
         {{- if not (hasPrefix "container.apparmor.security.beta.kubernetes.io/falco" $key) }}
         {{ $key }}: {{ toString $value | quote }}
         {{- end }}
@@ -107,7 +109,7 @@ spec:
             {{- include "tiercel.importMounts" . | nindent 12 }}
       {{- end }}
       containers:
-        - name: agent
+        - name: {{ $container }}
           {{- include "tiercel.image" $agent | nindent 10 }}
           command: [tiercel-agent, run, --config={{ empty $imported | ternary "/etc/tiercel/config" "/run/tiercel" }}/agent.yaml]
           env:

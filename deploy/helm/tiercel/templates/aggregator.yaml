@@ -15,11 +15,11 @@
 {{- $persistence := .Values.aggregator.persistence }}
 {{- with lookup "apps/v1" "StatefulSet" (include "tiercel.namespace" .) $name }}
   {{- if gt (int (.status).readyReplicas) (int $.Values.aggregator.replicas) }}
-    {{- fail "remove members from the cluster before you reduce aggregator.replicas: see `Change the number of aggregators` in docs/tutorials/kubernetes.md" }}
+    {{- fail "remove members from the cluster before you reduce aggregator.replicas: see `Change the number of aggregators` in docs/tasks/chart-members.md" }}
   {{- end }}
   {{- $claim := (first (.spec.volumeClaimTemplates | default (list dict))).spec | default dict }}
   {{- if or (eq (empty $claim) $persistence.enabled) (and $claim (ne ($claim.storageClassName | default "") (trimPrefix "-" $persistence.storageClassName))) }}
-    {{- fail "Kubernetes cannot change the volumes of a StatefulSet: see `Change the volumes` in docs/tutorials/kubernetes.md" }}
+    {{- fail "Kubernetes cannot change the volumes of a StatefulSet: see `Change the volumes` in docs/tasks/chart-members.md" }}
   {{- end }}
 {{- end }}
 apiVersion: v1
@@ -232,7 +232,9 @@ spec:
 {{- define "tiercel.aggregatorConfig" -}}
 {{- $name := include "tiercel.name" . -}}
 listen: {ingest: "[::]:5050", raft: "[::]:5051", http_input: "[::]:2801", api: "[::]:2802"{{ if include "tiercel.hasProxy" . }}, api_http: "[::]:2803"{{ end }}}
+{{- if not (include "tiercel.hasOpenInput" .) }}
 http_input: {token_file: /etc/tiercel/certs/http-input-token}
+{{- end }}
 tls: {ca_file: /etc/tiercel/certs/ca.crt, cert_file: /etc/tiercel/certs/tls.crt, key_file: /etc/tiercel/certs/tls.key}
 agent_ca:
   cert_file: /etc/tiercel/certs/agent-ca.crt
@@ -248,6 +250,12 @@ cluster:
 {{- with include "tiercel.externalUrl" . }}
 external_url: {{ . }}
 {{- end }}
+{{- if .Values.falcoName }}
+{{- /* A log pipeline for Falco gets each alert from its agent, and would get it again from the leader. */}}
+route: {receiver: discard}
+receivers: [{name: discard, mode: notify, file: {path: /dev/null}}]
+{{- else }}
 route: {receiver: log}
 receivers: [{name: log, stdout: {}}]
+{{- end }}
 {{- end }}

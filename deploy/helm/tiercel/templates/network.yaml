@@ -7,8 +7,8 @@
   {{- fail "networkPolicy.scrapers has no effect without networkPolicy.enabled" }}
 {{- end }}
 {{- if .Values.networkPolicy.enabled }}
-# The aggregators require certificates or tokens, except for /metrics on the port of the HTTP input. Only members need to reach
-# each other by Raft.
+# The aggregators require certificates or tokens, except on the port of the HTTP input: for /metrics, and for the senders of
+# `sidekickService`. Only members need to reach each other by Raft.
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 {{ include "tiercel.metadata" (prepend $aggregator (printf "%s-aggregator" $name)) }}
@@ -34,13 +34,33 @@ spec:
     {{- /* A further Service for the port of the metrics must not open that port to all. */}}
     - ports: [{{ range without (toStrings $ports | uniq) "8765" "metrics" }}{port: {{ . }}, protocol: TCP}, {{ end }}]
 {{- end }}
+{{- with .Values.sidekickService }}
+{{- if .enabled }}
+{{- $sidekickName := include "tiercel.sidekickName" $ }}
+{{- if eq $sidekickName $name }}
+  {{- fail (printf "two Services would have the name %s: set fullnameOverride to another name" $name) }}
+{{- end }}
+---
+# Prometheus scrapes the aggregators through another Service, and would count each alert twice with an annotation here.
+apiVersion: v1
+kind: Service
+{{ include "tiercel.metadata" (prepend $aggregator $sidekickName) }}
+  {{- with omit (.annotations | default dict) "prometheus.io/scrape" }}
+  annotations: {{ toJson . }}
+  {{- end }}
+spec:
+  type: {{ .type }}
+  selector: {{ $selector }}
+  ports: [{name: http, port: {{ .port }}, protocol: TCP, targetPort: http-input}]
+{{- end }}
+{{- end }}
 {{- with .Values.uiService }}
 {{- if .enabled }}
 ---
 # Clients from outside of the cluster get the port with TLS, which redirects http://.
 apiVersion: v1
 kind: Service
-{{ include "tiercel.metadata" (prepend $aggregator (printf "%s-falcosidekick-ui" $.Release.Name)) }}
+{{ include "tiercel.metadata" (prepend $aggregator (printf "%s-ui" (include "tiercel.sidekickName" $))) }}
   {{- with .annotations }}
   annotations: {{ toJson . }}
   {{- end }}
@@ -64,7 +84,7 @@ spec: {selector: {{ $selector }}, ports: [{name: http, port: 2803}]}
 {{- range eq (toString $ofFalco.host) (toString .host) | ternary $ofFalco.paths list }}
   {{- $path := kindIs "map" . | ternary . (dict "path" .) }}
   {{- if not (has ($path.path | default "/") (list "/" "/*")) }}
-    {{- fail (printf "falcosidekick.webui.ingress has the path %s, but this chart's Ingress takes all paths of its host. Give the web UI a host of its own with the path /, and without annotations that rewrite it. Or disable this Ingress and create your own: see `Web UI behind a proxy` in docs/tutorials/kubernetes.md" $path.path) }}
+    {{- fail (printf "falcosidekick.webui.ingress has the path %s, but this chart's Ingress takes all paths of its host. Give the web UI a host of its own with the path /, and without annotations that rewrite it. Or disable this Ingress and create your own: see `Web UI behind a proxy` in docs/tasks/chart.md" $path.path) }}
   {{- end }}
 {{- end }}
 ---

@@ -1,29 +1,44 @@
-/** Registers a new member and shows its join token. */
+/** Registers a new member and shows how it joins. */
 import { useState } from "preact/hooks";
 import { reasonOf, request, revision } from "../../api/client";
 import type { ClusterChange } from "../../api/types";
 import { Dialog } from "../../components/dialog";
 import { Secret } from "../../components/secret";
 
-const FIELDS = [
+/** The name, the label and an example of each field. */
+const FIELDS_OF_NEW_HOST = [["name", "DNS name or IP address", "aggregator-4.example.org"]];
+const FIELDS_OF_PREPARED_NODE = [
   ["name", "Name in its certificate", "aggregator-4"],
   ["raft", "Address for other nodes", "aggregator-4.example.org:5051"],
   ["ingest", "Address for agents", "aggregator-4.example.org:5050"],
 ];
 
+/** Returns the request for a host that `tiercel-aggregator join --server` sets up, with its ports. */
+function newHost(address: string) {
+  // A name cannot have the colons of an IPv6 address, and an address with a port needs brackets.
+  const host = address.includes(":") ? `[${address}]` : address;
+  return {
+    name: address.replaceAll(":", "-"),
+    raft: `${host}:5051`,
+    ingest: `${host}:5050`,
+    needs_keys: true,
+  };
+}
+
 /**
- * A dialog in two steps: it asks for the name and the addresses of a new node, and then shows how
- * the node joins with its token. `added` is the server's response, once there is one.
+ * A dialog in two steps: it asks for the address of a new node, and then shows how the node joins.
+ * `added` is the server's response, once there is one. A prepared node needs no keys from the cluster.
  */
 export function AddNode({ onClose }: { onClose: () => void }) {
   const [added, setAdded] = useState<ClusterChange | null>(null);
+  const [isPrepared, setPrepared] = useState(false);
   const [error, setError] = useState("");
+  const fields = isPrepared ? FIELDS_OF_PREPARED_NODE : FIELDS_OF_NEW_HOST;
 
   const submit = async (data: FormData) => {
+    const member = isPrepared ? Object.fromEntries(data) : newHost(String(data.get("name")).trim());
     try {
-      setAdded(
-        await request<ClusterChange>("POST", "/v1/cluster/members", Object.fromEntries(data)),
-      );
+      setAdded(await request<ClusterChange>("POST", "/v1/cluster/members", member));
 
       // This makes the page behind the dialog load its data again.
       revision.value++;
@@ -34,15 +49,26 @@ export function AddNode({ onClose }: { onClose: () => void }) {
 
   return (
     <Dialog title="Add node" onClose={onClose} onSubmit={submit}>
-      {added ? (
-        <NextSteps added={added} />
-      ) : (
-        FIELDS.map(([name, label, example]) => (
-          <label key={name} class="field">
-            <span>{label}</span>
-            <input name={name} placeholder={example} spellcheck={false} required />
-          </label>
-        ))
+      {added && (isPrepared ? <JoinToken added={added} /> : <JoinCommand added={added} />)}
+      {!added && (
+        <>
+          {fields.map(([name, label, example]) => (
+            <label key={name} class="field">
+              <span>{label}</span>
+              <input name={name} placeholder={example} spellcheck={false} required />
+            </label>
+          ))}
+          <div class="field">
+            <label class="choice-row">
+              <input
+                type="checkbox"
+                checked={isPrepared}
+                onChange={() => setPrepared(!isPrepared)}
+              />{" "}
+              It already has a certificate and a configuration
+            </label>
+          </div>
+        </>
       )}
       {error && !added && (
         <p class="field bad" role="alert">
@@ -63,7 +89,24 @@ export function AddNode({ onClose }: { onClose: () => void }) {
   );
 }
 
-function NextSteps({ added }: { added: ClusterChange }) {
+function JoinCommand({ added }: { added: ClusterChange }) {
+  const server = `${location.hostname}:${location.port || 443}`;
+  return (
+    <>
+      <Secret
+        name="Run this as root on the new host within 24 h. It is shown only once:"
+        text={`echo ${added.token} | tiercel-aggregator join --server ${server}`}
+      />
+      <p class="field">
+        Keep the command secret, because it gives access to the keys of the cluster. If you reach
+        this page through a proxy, replace <code>{server}</code> by the name and the API port of a
+        member.
+      </p>
+    </>
+  );
+}
+
+function JoinToken({ added }: { added: ClusterChange }) {
   return (
     <>
       <Secret
