@@ -8,7 +8,7 @@ on_node() { nsenter --net --target "$CONTAINERD_PID" "$@"; }
 fetch() { on_node curl --silent --fail --insecure --noproxy '*' "$@"; }
 serve() { nsenter --net --target "$CONTAINERD_PID" "$@" >"$1.log" 2>&1 & }
 read_shadow() { echo >"$(dirname "$KUBECONFIG")/read-shadow"; }
-agent_has_logged() { kubectl -n falco logs daemonset/falco-agent -c agent | grep -- "$1"; }
+agent_has_logged() { kubectl -n falco logs daemonset/falco-agent -c falco | grep -- "$1"; }
 
 start_registry() {
   echo "{version: 0.1, storage: {filesystem: {rootdirectory: $PWD/registry}}, http: {addr: ':5000'}}" >registry.yaml
@@ -59,6 +59,24 @@ query_is() {
 }
 browse() { on_node node "$root/dev/kubernetes/log-in.mjs" "$@"; }
 
+# Prints how often the alert about /etc/shadow is in the logs of the pods that the selector matches.
+count_printed() { # count_printed SELECTOR OPTION...
+  kubectl -n falco logs --tail 1000 --selector "$@" | grep -c '^{.*"Read sensitive file untrusted"'
+}
+
+test_surroundings() {
+  step "find each alert once by Falco's label and container, and send to falcosidekick's Service"
+  follow falco-kubernetes 'logs --selector' | grep -c 'Read sensitive file untrusted'
+  [ "$(count_printed app.kubernetes.io/name=falco --container falco)" = 1 ]
+  [ "$(count_printed app.kubernetes.io/instance=falco --all-containers)" = 1 ]
+
+  kubectl -n falco run sender --restart Never --command --image "$(kubectl -n falco get daemonset falco-agent \
+    -o 'jsonpath={.spec.template.spec.containers[0].image}')" -- \
+    wget -qO- --post-data '{"rule": "From another sender", "priority": "Notice"}' http://falco-falcosidekick:2801/
+  expect falco_shows 'From another sender' alerts list
+  kubectl -n falco delete pod sender
+}
+
 test_guide() {
   step 'follow a guide for Falco'
   local name address method=/falco.version.service/version \
@@ -69,7 +87,7 @@ test_guide() {
     openssl req -newkey rsa:2048 -nodes -subj /CN=localhost -keyout $name.key |
       openssl x509 -req -CA ca.crt -CAkey ca.key -out $name.crt
   done 2>/dev/null
-  follow kubernetes 'helm install falco'
+  follow falco-kubernetes 'helm install falco'
   kubectl -n falco patch svc falco-falcosidekick-ui \
     --patch '{"spec":{"type":"NodePort","ports":[{"nodePort":32000,"port":2802,"protocol":"TCP","targetPort":2802}]}}'
   kubectl -n falco get svc falco-falcosidekick-ui -o json | jq -e '.spec.ports | length == 1'
@@ -78,6 +96,7 @@ test_guide() {
   read_shadow
   expect query_is 'count(up == 1)' 4
   expect query_is "$events" 1
+  test_surroundings
   PASSWORD=admin NEW_PASSWORD=$(openssl rand -hex 12) browse "http://$node:32000" \
     'Read sensitive file untrusted'
   expect kubectl -n falco exec falco-aggregator-1 -- tiercelctl cluster doctor
@@ -126,8 +145,9 @@ END
   command helm install falco ./falco -n falco --create-namespace --values values.yaml
   kubectl -n falco create secret generic chat --from-literal=SLACK_WEBHOOKURL=http://127.0.0.1:9/
   rm -rf "/proc/$CONTAINERD_PID/root/var/lib/tiercel/falco-falco"
-  follow kubernetes 'helm upgrade falco'
-  kubectl -n falco rollout status daemonset/falco-agent --timeout 2m
+  dpkg-deb --extract "$root"/target/packages/tiercelctl_*.deb programs
+  PATH=$PWD/programs/usr/bin:$PATH follow falco-kubernetes 'config preview'
+  follow falco-kubernetes 'helm upgrade falco'
   expect agent_has_logged 'trigger="pull"'
   read_shadow
   expect agent_has_logged tuned=yes
@@ -141,6 +161,7 @@ END
     test-cluster 'class:-fast'
   expect falco_shows tuned=yes alerts list --output json
   falco_shows slack receiver list
+  follow falco-kubernetes 'receiver list'
   falco_shows warning: cluster doctor | tee /dev/stderr | cut -d: -f3 | sort -u |
     diff - <(printf ' %s\n' falco.httpOutput image.pullPolicy teams)
   helm get manifest falco -n falco |

@@ -3,8 +3,8 @@
 #
 # With KUBECONFIG, it uses the namespace tiercel-test of that cluster, and removes it afterwards.
 # Without, it starts a cluster on this machine with the images of `make packages`, and adds the
-# tests that need access to the node, and those in identity.sh, response.sh and falco.sh. There, TESTS
-# can select from `chart identity members response falco`, or be `release` for the results of `make release`. With
+# tests that need access to the node, and those in the other scripts here. There, TESTS can select
+# from `tutorial chart identity members response falco`, or be `release` for the results of `make release`. With
 # IPV6=1, that cluster has no IPv4; then do not select `falco`.
 set -euo pipefail
 root=$(realpath "$(dirname "$0")/../..")
@@ -13,6 +13,7 @@ PATH=$PATH:$root/.tools/kubernetes/bin
 source "$root/dev/kubernetes/falco.sh"
 source "$root/dev/kubernetes/identity.sh"
 source "$root/dev/kubernetes/response.sh"
+source "$root/dev/kubernetes/tutorial.sh"
 install_arguments=(--set agent.config.containers.kubernetes_api.enabled=true "$@")
 namespace=tiercel-test
 
@@ -24,9 +25,9 @@ helm() {
   fi
 }
 
-# follow CHAPTER [TEXT]: runs the commands of a chapter, in the namespace of the test
+# follow CHAPTER [TEXT [SED_SCRIPT]]: runs the commands of a chapter, in the namespace of the test
 follow() {
-  run_documented <(sed -E "s/(-n|namespace) tiercel\b/\1 $namespace/" "$root"/docs/*/"$1.md") \
+  run_documented <(sed -E "s/(-n|namespace) tiercel\b/\1 $namespace/; ${3:-}" "$root"/docs/*/"$1.md") \
     test-cluster "${2:-}"
 }
 
@@ -66,7 +67,7 @@ alert() {
 
 test_installation() {
   step 'install, and notify before and after a restart of all aggregators'
-  follow kubernetes 'kubectl label'
+  follow chart 'kubectl label'
   follow kubernetes 'helm install tiercel'
   alert first
   kubectl -n "$namespace" rollout restart statefulset/tiercel-aggregator
@@ -123,7 +124,7 @@ test_changes() {
   expect lists rules 'Shell in the shop'
   expect lists receiver chat
   ctl cluster wait
-  follow kubernetes 'cluster backup'
+  follow chart-members 'cluster backup'
   [ -s tiercel.backup ]
   follow upgrading
 }
@@ -176,9 +177,9 @@ test_scrapers() {
   start_shell "$namespace" stranger
   for target in "${targets[@]}"; do expect reads_metrics "$namespace" stranger "$target"; done
 
-  follow kubernetes 'scrapers:'
+  follow chart 'scrapers:'
   sed -i "s/name: monitoring/name: $monitoring/" scrapers.yaml
-  follow kubernetes 'values scrapers.yaml'
+  follow chart 'values scrapers.yaml'
   if enforces_policies; then
     for target in "${targets[@]}"; do expect lacks_metrics "$namespace" stranger "$target"; done
   else
@@ -217,20 +218,20 @@ test_members() {
     --set aggregator.replicas=1 --wait
   ctl user add before-backup
   for replicas in 3 5; do
-    follow kubernetes 'replicas:-5'
+    follow chart-members 'replicas:-5'
     expect has_voters $replicas
   done
   refused 'remove members' helm upgrade tiercel deploy/helm/tiercel -n "$namespace" --reuse-values \
     --set aggregator.replicas=3
   step 'go back to three'
-  replicas=3 follow kubernetes 'replicas:-3'
+  replicas=3 follow chart-members 'replicas:-3'
   expect has_voters 3
 
   step 'restore a backup'
-  follow kubernetes 'cluster backup'
+  follow chart-members 'cluster backup'
   ctl user add after-backup
-  follow kubernetes 'continue_with()'
-  follow kubernetes 'restore backup'
+  follow chart-members 'continue_with()'
+  follow chart-members 'restore backup'
   expect has_voters 3
   lists user before-backup
   ! lists user after-backup || exit 1
@@ -239,12 +240,12 @@ test_members() {
   ctl user add before-loss
   kubectl -n "$namespace" delete pvc data-tiercel-aggregator-{1,3} --wait=false
   kubectl -n "$namespace" delete pod tiercel-aggregator-{1,3}
-  follow kubernetes 'force-new-cluster'
+  follow chart-members 'force-new-cluster'
   expect has_voters 3
   lists user before-loss
 
   step 'go back to one'
-  replicas=1 removed='3 2' follow kubernetes 'replicas:-3'
+  replicas=1 removed='3 2' follow chart-members 'replicas:-3'
   expect has_voters 1
   alert last
   uninstall
@@ -329,7 +330,7 @@ in_new_cluster() {
     install_arguments+=(--set "agent.securityContext.capabilities.add={${capabilities// /}}")
   fi
   (cd "$root/target/packages" && follow air-gapped)
-  for test in ${TESTS:-chart identity members response falco}; do "test_$test"; done
+  for test in ${TESTS:-tutorial chart identity members response falco}; do "test_$test"; done
 }
 
 test_chart() {

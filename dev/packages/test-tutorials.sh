@@ -163,6 +163,19 @@ follow web-2 'cat /srv'
 patiently is_in_chat 'Payment key read'
 check_quiet
 
+tutorial=incidents
+step 'investigate the incident of the first alert'
+follow aggregator-1 'incidents queue'
+follow aggregator-1 'incidents list'
+incident=$(awk '/web-1, login of root/ { print $1 }' "$lab/printed")
+follow aggregator-1 'incidents show' "s|\bID\b|$incident|"
+grep -q 'cat /etc/shadow' "$lab/printed"
+follow aggregator-1 'activity search' 's|HASH|/etc/shadow|'
+grep -q '^web-1 ' "$lab/printed"
+for text in 'incidents acknowledge' 'incidents resolve'; do
+  follow aggregator-1 "$text" "s|\bID\b|$incident|"
+done
+
 step 'all hosts are restarted'
 shut_down
 boot

@@ -172,7 +172,7 @@ fn print(config: &Value, arguments: &ImportArguments, output: &mut Output) -> an
     let next_step = match arguments.source {
         ImportSource::FalcoValues => "Use it with `helm install --values`.",
         ImportSource::Falcosidekick | ImportSource::Alertmanager => {
-            "Merge it into aggregator.yaml, then run `tiercel-aggregator check`."
+            "Use it with `tiercelctl config apply`, or merge it into aggregator.yaml."
         }
     };
     output.line(&format!(

@@ -1444,6 +1444,19 @@ fn heartbeats(agents: &[(&str, &str)]) -> Command {
 }
 
 #[tokio::test]
+async fn agents_that_are_still_starting_are_not_compared() {
+    let server = TestServer::with_alerts(0);
+    let command = heartbeats(&[("a", ""), ("b", ""), ("c", "one")]);
+    server.cluster.state.lock().unwrap().apply(command);
+
+    let (_, list) = server.get("/api/v1/agents").await;
+
+    let agents = list["agents"].as_array().unwrap();
+    let differences = Vec::from_iter(agents.iter().map(|agent| &agent["differences"]));
+    assert_eq!(json!(differences), json!([[], [], []]));
+}
+
+#[tokio::test]
 async fn agents_that_want_attention_come_first() {
     let server = TestServer::with_alerts(0);
 

@@ -260,7 +260,7 @@ impl<'a> Majority<'a> {
         for (name, agent) in cluster
             .agents()
             .iter()
-            .filter(|(_, agent)| agent.state == AgentState::Connected)
+            .filter(|(_, agent)| agent.state == AgentState::Connected && has_rules(agent))
         {
             majority.rules.count(
                 cluster.rule_bundles().report_of(name).assigned,
@@ -275,6 +275,10 @@ impl<'a> Majority<'a> {
 
     /// Returns in what the agent differs from most other agents: `rules`, `programs` or both.
     fn differences(&self, name: &str, agent: &Agent) -> Vec<&'static str> {
+        if !has_rules(agent) {
+            return Vec::new();
+        }
+
         let report = &agent.report;
         let bundle = self.cluster.rule_bundles().report_of(name).assigned;
         let rules = self
@@ -287,6 +291,11 @@ impl<'a> Majority<'a> {
             .then_some("programs");
         rules.into_iter().chain(programs).collect()
     }
+}
+
+/// An agent can send its first heartbeat before it has loaded its rules.
+fn has_rules(agent: &Agent) -> bool {
+    !agent.report.rules_sha256.is_empty()
 }
 
 fn build(agent: &Agent) -> [&Text; 3] {
