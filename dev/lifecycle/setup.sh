@@ -57,7 +57,7 @@ stop() { # stop NUMBER
 
 manages_its_configuration() { on 1 tiercelctl config show --output json | grep '"from_files":false'; }
 doctor_says() { { on 1 tiercelctl cluster doctor || true; } | grep -F "$1"; }
-check_says() { on "$1" tiercel-aggregator check 2>&1 | grep -F "$2"; } # check_says NUMBER TEXT
+check_says() { on "$1" tiercel-aggregator check 2>&1 | grep -F "$2"; }     # check_says NUMBER TEXT
 has_received() { grep -F "\"receiver\": \"$1\"" received | grep -F "$2"; } # has_received PATH TEXT
 add_webhook() { echo "$2" | on "$1" tiercelctl receiver add "$3" webhook --secret url "${@:4}"; }
 
@@ -123,6 +123,7 @@ start 3
 expect on 3 tiercelctl receiver test desk
 for receiver in chat pager; do on 3 tiercelctl receiver test $receiver; done
 on 1 tiercelctl cluster backup "$scratch/backup"
+[ "$(stat --format %a backup)" = 600 ] || fail 'others can read the backup'
 on 1 tiercelctl config show >config.yaml
 ! grep -e -secret backup config.yaml ./*.log || fail 'a secret has leaked'
 expect on 1 tiercelctl cluster doctor
@@ -135,6 +136,12 @@ done
 for addition in "${additions[@]}"; do wait "$addition"; done
 on 1 tiercelctl config show >config.yaml
 [ "$(grep -c 'name: parallel-' config.yaml)" = 3 ] || fail 'a receiver is lost'
+
+step 'a receiver is removed with its route, unless it is that of the top route'
+on 1 tiercelctl receiver remove parallel-1
+on 1 tiercelctl route list >routes
+! grep parallel-1 routes || fail 'the route is still in use'
+refused 'receiver.*log' on 1 tiercelctl receiver remove log
 
 step 'a receiver without a route, and a secret that only root can read'
 sed 's/^receivers:$/&\n  - {name: forgotten, stdout: {}}/' config.yaml | on 1 tiercelctl config apply -

@@ -136,6 +136,8 @@ follow aggregator-1 'tiercel-aggregator init'
 token=$(printed_token)
 # Two aggregators have agents, which must not mistake the following commands for an attack.
 for machine in web-1 aggregator-{1,2}; do follow "$machine" 'tiercel-agent join' "s|TOKEN|$token|"; done
+# `join` returns only when the agent is ready.
+on aggregator-2 curl --silent --fail --output /dev/null http://127.0.0.1:8765/readyz
 patiently are_agents_healthy 3
 echo "http://$gateway/slack" | follow aggregator-1 'receiver add'
 is_in_chat 'Test of the receiver chat' >/dev/null

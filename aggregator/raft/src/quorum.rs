@@ -27,6 +27,7 @@ pub(crate) fn objection(voters: &BTreeSet<NodeId>, alive: &BTreeSet<NodeId>) -> 
 pub(crate) fn strength(voters: usize) -> String {
     match voters - majority(voters).min(voters) {
         0 => format!("{voters} voters tolerate no failure"),
+        1 => format!("{voters} voters tolerate one failure"),
         spare => format!("{voters} voters tolerate {spare} failures"),
     }
 }

@@ -372,7 +372,7 @@ fn load_tls(connection: &Connection) -> anyhow::Result<(ClientTls, Option<Creden
     let ca = connection
         .ca
         .clone()
-        .context("no CA certificate: set --ca or TIERCEL_CA to the ca.pem of the cluster, or run this as root on a member")?;
+        .context("no CA certificate: set --ca or TIERCEL_CA to the ca.pem of the cluster, which is in /etc/tiercel/certs on a member. Only root on a member needs none, if it names no credentials")?;
     match (&connection.cert, &connection.key) {
         (Some(certificate), Some(key)) => {
             let files = TlsFiles {

@@ -1,8 +1,9 @@
 //! `config ...`.
 
 use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
 
-use anyhow::Context as _;
+use anyhow::{Context as _, ensure};
 use clap::Subcommand;
 use similar::TextDiff;
 use tiercel_rest::{Config, ConfigChange, ConfigVersion, ConfigVersions, NewConfig};
@@ -13,6 +14,9 @@ use crate::output::{Output, lines, optional, warn};
 use crate::table::Table;
 
 pub(super) const CONFIG: &str = "/api/v1/config";
+
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+const IN_USE_TIMEOUT: Duration = Duration::from_secs(45);
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum ConfigCommand {
@@ -146,6 +150,9 @@ async fn post(client: &Client, config: &NewConfig, output: &mut Output) -> anyho
     };
     let change: ConfigChange = client.post(CONFIG, config).await?;
     warn(&change.warnings);
+    if !config.dry_run {
+        wait_until_in_use(client, change.version).await?;
+    }
 
     output.document(&change, |change| {
         if change.changes.is_empty() {
@@ -157,6 +164,19 @@ async fn post(client: &Client, config: &NewConfig, output: &mut Output) -> anyho
             vec![format!("applied version {}: {keys}", change.version)]
         }
     })
+}
+
+/// Returns when the connected member routes alerts by this version, so that the next command shows it.
+pub(super) async fn wait_until_in_use(client: &Client, version: u64) -> anyhow::Result<()> {
+    let deadline = Instant::now() + IN_USE_TIMEOUT;
+    while get(client, None).await?.version_in_use < version {
+        ensure!(
+            Instant::now() < deadline,
+            "version {version} was applied, but the member does not use it; see `tiercelctl cluster doctor`"
+        );
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+    Ok(())
 }
 
 /// Returns the changed lines with some context, as `diff -u`.

@@ -231,7 +231,7 @@ pub(crate) async fn run_token(
                 return Ok(output.data(&added)?);
             }
             message(&format!(
-                "the token is shown only once and expires at {}",
+                "the token has the role {role}, is shown only once, and expires at {}",
                 added.expires_at
             ));
             Ok(output.line(&added.token.0)?)

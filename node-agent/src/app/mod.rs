@@ -68,6 +68,7 @@ pub fn run(config: &Config, config_source: Box<dyn ConfigSource>) -> anyhow::Res
 
         settle_memory();
         info!(node = config.node_name, source = engine_name, took = ?started.elapsed(), "agent has started");
+        supervision::report_start();
 
         let stop = signals.wait(config.time_limit).await;
         let statistics = running.stop(config, &stop, &server.unwrap_or_default()).await;

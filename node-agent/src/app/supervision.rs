@@ -193,10 +193,16 @@ fn publish(component: &Component, previous: Option<State>) {
     }
 }
 
-/// Sends a message to systemd: see sd_notify(3). Does nothing unless the unit has `WatchdogSec`.
+/// Ends the wait of `systemctl start`, so that whatever runs after that command is watched.
+pub(super) fn report_start() {
+    if let Err(error) = notify_systemd("READY=1") {
+        warn!(%error, "failed to tell systemd that the agent has started");
+    }
+}
+
+/// Sends a message to systemd: see sd_notify(3). Does nothing outside of a unit that expects messages.
 fn notify_systemd(message: &str) -> std::io::Result<()> {
-    let Some((path, _)) = std::env::var_os("NOTIFY_SOCKET").zip(std::env::var_os("WATCHDOG_USEC"))
-    else {
+    let Some(path) = std::env::var_os("NOTIFY_SOCKET") else {
         return Ok(());
     };
 

@@ -123,7 +123,9 @@ pub(super) async fn join(arguments: &Arguments) -> anyhow::Result<bool> {
 
     if Path::new(SYSTEMD).exists() {
         systemctl("enable")?;
+        writeln!(stdout(), "waiting until the agent has started")?;
         systemctl(if is_waiting { "restart" } else { "start" })?;
+        writeln!(stdout(), "the agent watches this host")?;
     }
     Ok(true)
 }
@@ -229,7 +231,7 @@ fn systemctl(command: &str) -> anyhow::Result<()> {
         .status();
     ensure!(
         status.context("failed to run systemctl")?.success(),
-        "failed to {command} the service tiercel-agent"
+        "failed to {command} the service; see `journalctl -u tiercel-agent` and `tiercel-agent doctor`"
     );
     Ok(())
 }

@@ -57,6 +57,10 @@ pub(in crate::cli) fn join(server: &str, token_file: &Path) -> anyhow::Result<()
         )
     })?;
     println!("{} has joined: {message}", member.name);
+    println!(
+        "If you have added keys to aggregator.yaml on the other members, such as for backups or single \
+         sign-on, add them here too."
+    );
     Ok(())
 }
 

@@ -1,8 +1,9 @@
 //! `cluster backup` and `cluster verify-backup`. The first line of a backup is a JSON manifest with
 //! size and checksum.
 
-use std::fs::File;
+use std::fs::{self, File, OpenOptions};
 use std::io::{self, BufRead as _, BufReader, Write as _};
+use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::Path;
 
 use anyhow::{Context as _, bail, ensure};
@@ -36,7 +37,7 @@ pub(super) async fn fetch(
 
     let partial = file.with_added_extension("partial");
     let writing = || format!("failed to write {}", partial.display());
-    let mut written = File::create(&partial).with_context(writing)?;
+    let mut written = create_private(&partial).with_context(writing)?;
     while let Some(chunk) = response
         .chunk()
         .await
@@ -48,9 +49,19 @@ pub(super) async fn fetch(
 
     // `verify` repeats the check under the final name, and prints the manifest.
     check(&partial)?;
-    std::fs::rename(&partial, file)
-        .with_context(|| format!("failed to create {}", file.display()))?;
+    fs::rename(&partial, file).with_context(|| format!("failed to create {}", file.display()))?;
     verify(file, output)
+}
+
+/// Creates a file that only its owner can read, because a backup has the hashes of passwords.
+fn create_private(path: &Path) -> io::Result<File> {
+    // The file of an interrupted download would keep its permissions.
+    drop(fs::remove_file(path));
+    OpenOptions::new()
+        .write(true)
+        .create_new(true)
+        .mode(0o600)
+        .open(path)
 }
 
 /// Verifies a backup and prints its manifest.

@@ -27,7 +27,7 @@ fn details(report: &HealthReport) -> Vec<String> {
     lines.push(String::new());
     if report.voters > 0 {
         lines.push(format!(
-            "quorum: {} of {} voters",
+            "quorum: any {} of the {} voters",
             report.majority, report.voters
         ));
     }
@@ -123,7 +123,7 @@ mod tests {
         assert_eq!(
             lines[4..],
             [
-                "quorum: 2 of 2 voters",
+                "quorum: any 2 of the 2 voters",
                 "warning: node 2 is unreachable: connection refused"
             ]
         );

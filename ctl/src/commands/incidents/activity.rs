@@ -93,7 +93,7 @@ pub(super) fn indicator_lines(activity: &Activity) -> Vec<String> {
     let routine = activity.indicators.len() - lines.len();
     if routine > 0 {
         lines.push(format!(
-            "{routine} of the system, which `--output json` lists"
+            "and {routine} routine ones, such as programs of the system; `--output json` lists them"
         ));
     }
     lines

@@ -6,15 +6,12 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, bail, ensure};
 use clap::Args;
 use serde_json::{Map, Value, json};
-use tiercel_rest::{
-    Config, ConfigChange, NewConfig, NewSecret, Receiver, ReceiverMode, Receivers, Secret,
-    StoredSecret,
-};
+use tiercel_rest::{NewSecret, Receiver, ReceiverMode, Receivers, Secret, StoredSecret};
 
 use super::RECEIVERS;
+use super::draft::{Draft, items, parse};
 use crate::client::Client;
-use crate::commands::config::CONFIG;
-use crate::output::{Output, message, warn, yaml};
+use crate::output::{Output, message};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 const DELIVERY_TIMEOUT: Duration = Duration::from_secs(45);
@@ -63,14 +60,7 @@ pub(super) async fn add(
     // Typing takes time, so the configuration is read afterwards.
     let secret = arguments.secret.as_deref().map(read_secret).transpose()?;
 
-    let current: Config = client.get(CONFIG, &[]).await?;
-    ensure!(
-        !current.from_files,
-        "the routes and receivers of this cluster are in the aggregator.yaml of its members, or in \
-         the values of the chart\nhint: add the receiver and its route there, or remove the shared \
-         sections from these files to manage them with tiercelctl"
-    );
-    let mut config = parse(&current.text)?;
+    let mut draft = Draft::read(client).await?;
 
     if let Some((key, secret)) = arguments.secret.as_ref().zip(secret) {
         let new = NewSecret { secret };
@@ -78,13 +68,13 @@ pub(super) async fn add(
         let key = format!("{}_file", key.trim_end_matches("_file"));
         set(&mut receiver[&arguments.kind], &key, file.into())?;
     }
-    put_receiver(&mut config, receiver, arguments.replace)?;
+    put_receiver(&mut draft.config, receiver, arguments.replace)?;
     let needs_route = !arguments.archive && !arguments.replace;
     if needs_route {
-        add_route(&mut config["route"], name, &arguments.priority);
+        add_route(&mut draft.config["route"], name, &arguments.priority);
     }
 
-    let version = apply(client, &config, &current).await?;
+    let version = draft.apply(client).await?;
     output.line(&format!(
         "applied version {version} with the receiver {name}"
     ))?;
@@ -92,13 +82,13 @@ pub(super) async fn add(
     if arguments.no_test {
         return Ok(());
     }
-    let before = wait_until_in_use(client, name, version).await?;
+    let before = state_of(client, name).await?;
     if before.mode != ReceiverMode::Notify {
         return Ok(());
     }
     if needs_route {
         send_test_alert(client, arguments, version, &before).await?;
-        return Ok(output.line(&format!("{name} has accepted the test alert"))?);
+        return Ok(output.line(&format!("{name} has accepted the test alert; resolve its incident when you have seen the message"))?);
     }
     super::test(client, name, output).await
 }
@@ -151,13 +141,6 @@ fn read_secret(key: &str) -> anyhow::Result<Secret> {
     };
     let text = text.context("failed to read the secret")?;
     Ok(Secret(text.trim().to_owned()))
-}
-
-/// Reads YAML as the aggregator does, so that no value changes its meaning.
-fn parse(text: &str) -> anyhow::Result<Value> {
-    let documents = tiercel_config::yaml::parse(text).ok().unwrap_or_default();
-    let document = documents.first().context("expected valid YAML")?;
-    Ok(document.to_json())
 }
 
 fn put_receiver(config: &mut Value, receiver: Value, replaces: bool) -> anyhow::Result<()> {
@@ -214,47 +197,6 @@ fn matches_all(route: &Value) -> bool {
     route.as_object().is_some_and(has_no_test)
 }
 
-/// Returns the items of a list, or none if the key is missing.
-fn items(list: Value) -> Vec<Value> {
-    serde_json::from_value(list).unwrap_or_default()
-}
-
-/// Returns the number of the new version.
-async fn apply(client: &Client, config: &Value, previous: &Config) -> anyhow::Result<u64> {
-    let new = NewConfig {
-        text: yaml(config)?,
-        file: "the new configuration".to_owned(),
-        dry_run: false,
-        based_on: Some(previous.version),
-    };
-    let change: ConfigChange = client.post(CONFIG, &new).await?;
-    warn(&change.warnings);
-
-    if previous.text.starts_with('#')
-        || previous.text.contains("\n#")
-        || previous.text.contains(" # ")
-    {
-        warn(&[format!(
-            "the comments of the configuration are lost; `tiercelctl config show {}` has them",
-            previous.version
-        )]);
-    }
-    Ok(change.version)
-}
-
-/// Returns the state of the receiver, when the connected member routes alerts by the new version.
-async fn wait_until_in_use(client: &Client, name: &str, version: u64) -> anyhow::Result<Receiver> {
-    let deadline = Instant::now() + DELIVERY_TIMEOUT;
-    while client.get::<Config>(CONFIG, &[]).await?.version_in_use < version {
-        ensure!(
-            Instant::now() < deadline,
-            "the member does not use version {version}; see `tiercelctl cluster doctor`"
-        );
-        tokio::time::sleep(POLL_INTERVAL).await;
-    }
-    state_of(client, name).await
-}
-
 async fn state_of(client: &Client, name: &str) -> anyhow::Result<Receiver> {
     let Receivers { receivers } = client.get(RECEIVERS, &[]).await?;
     let found = receivers.into_iter().find(|known| known.name == name);
@@ -275,7 +217,7 @@ async fn send_test_alert(
         "priority": arguments.priority,
         "hostname": format!("test-{version}"),
         "source": "tiercelctl",
-        "output": "This alert tests the routing. No action is required.",
+        "output": "This alert tests the routing. Resolve its incident when you have seen it.",
     });
     let _: Value = client
         .post("/api/v1/events/add", &json!({ "event": event }))

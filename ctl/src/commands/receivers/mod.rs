@@ -1,6 +1,8 @@
-//! `receiver add`, `list`, `test`, `retry`, `set-aside` and `resend`.
+//! `receiver add`, `remove`, `list`, `test`, `retry`, `set-aside` and `resend`.
 
 mod add;
+mod draft;
+mod remove;
 
 use anyhow::bail;
 use clap::Subcommand;
@@ -16,6 +18,11 @@ const RECEIVERS: &str = "/api/v1/receivers";
 pub(crate) enum ReceiverCommand {
     /// Add a receiver with its secret and its route, and send a test alert through the routing.
     Add(add::AddArguments),
+    /// Remove a receiver with its routes.
+    Remove {
+        /// Name of the receiver.
+        name: String,
+    },
     /// List receivers with their pending and delivered notifications.
     List,
     /// Send a test notification from the connected node, and show the response.
@@ -50,6 +57,7 @@ pub(crate) async fn run(
 ) -> anyhow::Result<()> {
     match command {
         ReceiverCommand::Add(arguments) => add::add(client, arguments, output).await,
+        ReceiverCommand::Remove { name } => remove::remove(client, name, output).await,
         ReceiverCommand::List => list(client, output).await,
         ReceiverCommand::Test { name } => test(client, name, output).await,
         ReceiverCommand::Retry { name } => retry(client, name, output).await,
