@@ -139,7 +139,7 @@ doctor_omits() {
 
 test_missing_secret() {
   step 'restart a majority of the aggregators without the Secret of a receiver'
-  kubectl -n "$namespace" delete secret receivers
+  kubectl -n "$namespace" delete secret tiercel-receivers
   kubectl -n "$namespace" delete pod tiercel-aggregator-{1,2}
   expect kubectl -n "$namespace" wait --for condition=Ready pod/tiercel-aggregator-{1,2} --timeout 1s
   expect ctl cluster wait
@@ -148,7 +148,7 @@ test_missing_secret() {
   # Each change needs a quorum, and so one of the restarted members.
   ctl user add without-secret
 
-  kubectl -n "$namespace" create secret generic receivers --from-file=slack-url
+  kubectl -n "$namespace" create secret generic tiercel-receivers --from-file=slack-url
   expect doctor_omits slack-url
 }
 

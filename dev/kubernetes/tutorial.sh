@@ -3,11 +3,17 @@
 
 readonly announced='Shell in the shop|Tiercel internal: rules changed'
 
+has_chat() { kubectl -n "$namespace" exec "$1" -- tiercelctl receiver list | grep '^chat .* ok '; }
 is_in_chat() { grep -F '"receiver": "slack"' received.jsonl | grep -F "$1"; }
 
+# The node is this machine. If that denies access to the root directory of its init even to root, the
+# agent cannot ask its name service, and is right to report this component.
+impossible_component=none
+[ -r /proc/1/root/ ] || impossible_component=name_service
+
 is_agent_healthy() {
-  ctl agents list --output json | jq --exit-status --slurp \
-    'length == 1 and all(.state == "connected" and all(.components[]; .state == "ok"))'
+  ctl agents list --output json | jq --exit-status --slurp --arg impossible $impossible_component \
+    'length == 1 and all(.state == "connected" and all(.components[]; .state == "ok" or .name == $impossible))'
 }
 
 check_quiet() {
@@ -15,7 +21,7 @@ check_quiet() {
   expect ctl cluster doctor
   ctl alerts list --output json --limit 1000 | jq --raw-output '"\(.rule): \(.output)"' >alerts
   grep -q 'Shell in the shop' alerts
-  ! grep -vE "^($announced):" alerts || {
+  ! grep -vE "^($announced):|Agent node-1, $impossible_component: " alerts || {
     echo 'these alerts are unexpected' >&2
     exit 1
   }
@@ -34,7 +40,7 @@ test_tutorial() {
   follow kubernetes 'customRules:'
   follow kubernetes 'reset-then-reuse-values'
   expect lists rules 'Shell in the shop'
-  expect lists receiver chat
+  for number in 1 2 3; do expect has_chat "tiercel-aggregator-$number"; done
   follow kubernetes 'receiver test'
 
   # This cluster cannot pull an image, but that of the agent has BusyBox too.

@@ -190,6 +190,7 @@ check_quiet
 
 step 'the others notify while the first member is down'
 on aggregator-1 systemctl stop tiercel-aggregator
-as_root web-2 'tac /etc/shadow >/dev/null'
+# The incident of web-1 is resolved, so this begins a thread. A reply could wait for five minutes.
+as_root web-1 'tac /etc/shadow >/dev/null'
 patiently is_in_chat 'tac /etc/shadow'
 step passed

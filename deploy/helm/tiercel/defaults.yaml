@@ -91,7 +91,8 @@ aggregator:
   replicas: 3
   # Keys of aggregator.yaml, such as `route` and `receivers`. By default, the leader prints notifications, except with `falcoName`.
   config: {}
-  # Secret whose files are in /etc/tiercel/secrets, for keys such as `url_file`.
+  # Secret whose files are in /etc/tiercel/secrets, for keys such as `url_file`. Default: NAME-receivers, which you can create
+  # at any time.
   secretName: ""
   # Storage class and size of the volume of each aggregator. Without volumes, `enabled: false`, a deleted pod cannot rejoin
   # its cluster: use this only for a trial with one replica.

@@ -179,3 +179,7 @@
 - {values: {falcosidekick: {enabled: true}, aggregator: {service: {type: LoadBalancer}}}, aggregator: [http-input-token]}
 - {values: {falcosidekick: {enabled: true}, sidekickService: {requireToken: true}}, aggregator: [http-input-token]}
 - {values: {falcosidekick: {enabled: false}}, aggregator: [http-input-token]}
+# A first receiver needs no restart, because its Secret is already mounted.
+- {values: {}, StatefulSet/falco-aggregator: ["optional: true, secretName: falco-receivers"]}
+- values: {aggregator: {volumes: [{name: own, emptyDir: {}}], volumeMounts: [{name: own, mountPath: /etc/tiercel/secrets}]}}
+  StatefulSet/falco-aggregator: [not tiercel-secrets]

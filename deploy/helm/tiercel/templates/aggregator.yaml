@@ -13,6 +13,11 @@
 {{- /* Without the import, the aggregators use changes of the shared keys without a restart. */}}
 {{- $restarts := empty $imported | ternary (omit $config "agents" "dedup" "external_url" "inhibit_rules" "lists" "no_quorum" "rate_limit" "receivers" "route" "time_intervals" "watchdog") $config }}
 {{- $persistence := .Values.aggregator.persistence }}
+{{- /* The Secret is mounted before it exists. A new mount restarts the members, and the last ones would lack it for a new receiver meanwhile. */}}
+{{- $secretName := .Values.aggregator.secretName | default (printf "%s-receivers" $service) }}
+{{- range .Values.aggregator.volumeMounts }}
+  {{- if and (not $.Values.aggregator.secretName) (hasPrefix "/etc/tiercel/secrets" .mountPath) }}{{ $secretName = "" }}{{ end }}
+{{- end }}
 {{- with lookup "apps/v1" "StatefulSet" (include "tiercel.namespace" .) $name }}
   {{- if gt (int (.status).readyReplicas) (int $.Values.aggregator.replicas) }}
     {{- fail "remove members from the cluster before you reduce aggregator.replicas: see `Change the number of aggregators` in docs/tasks/chart-members.md" }}
@@ -144,7 +149,7 @@ spec:
             - {name: tiercel-certs, mountPath: /etc/tiercel/certs, readOnly: true}
             - {name: tiercel-pause, mountPath: /etc/tiercel/pause, readOnly: true}
             - {name: data, mountPath: /var/lib/tiercel/aggregator}
-            {{- if .Values.aggregator.secretName }}
+            {{- if $secretName }}
             - {name: tiercel-secrets, mountPath: /etc/tiercel/secrets, readOnly: true}
             {{- end }}
             {{- if $imported }}
@@ -158,7 +163,7 @@ spec:
         - {name: tiercel-config, configMap: {name: {{ $name }}}}
         - {name: tiercel-certs, secret: {secretName: {{ $name }}, defaultMode: 0440}}
         - {name: tiercel-pause, configMap: {name: {{ $name }}-pause, optional: true}}
-        {{- with .Values.aggregator.secretName }}
+        {{- with $secretName }}
         # A missing Secret must not keep a member from starting, because the cluster could lose its quorum.
         - {name: tiercel-secrets, secret: {secretName: {{ . }}, optional: true, defaultMode: 0440}}
         {{- end }}
