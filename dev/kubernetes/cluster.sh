@@ -219,6 +219,7 @@ stop() {
       ctr -n k8s.io tasks delete --force "$container" >/dev/null 2>&1 || true
     done
     for file in "$here"/*.pid; do kill -KILL "$(cat "$file")" 2>/dev/null || true; done
+    umount --lazy "$here/volumes" 2>/dev/null || true
     rm -rf "$here" "$CONTAINERD_ADDRESS"{,.ttrpc}
     find /sys/fs/cgroup/{,*/}kubepods -depth -type d -delete 2>/dev/null || true
   }
@@ -235,6 +236,8 @@ case ${1:-} in
     make_network
     configure
     start_control_plane
+    # Members that share a disk with each other and with etcd would make `cluster doctor` warn of that disk.
+    mount --mkdir -t tmpfs tmpfs "$here/volumes"
     start_node
     make_storage
     printf 'export PATH=%q:$PATH KUBECONFIG=%q CONTAINERD_ADDRESS=%q CONTAINERD_PID=%q\n' \

@@ -1,11 +1,12 @@
 //! Reads certificates and keys from PEM files.
 
 use std::fs;
-use std::os::unix::fs::PermissionsExt;
+use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
+use nix::unistd::getegid;
 use rustls::client::{verify_server_cert_signed_by_trust_anchor, verify_server_name};
 use rustls::crypto::WebPkiSupportedAlgorithms;
 use rustls::server::danger::ClientCertVerifier;
@@ -454,8 +455,12 @@ fn warn_if_readable_by_others(path: &Path) {
     let Ok(metadata) = fs::metadata(path) else {
         return;
     };
-    let mode = metadata.permissions().mode() & 0o777;
-    if mode & 0o077 != 0 {
+    let mode = metadata.mode() & 0o777;
+
+    // Kubernetes gives the files of a Secret to root, and lets the pod read them through its group.
+    let is_given_by_group = metadata.uid() == 0 && metadata.gid() == getegid().as_raw();
+    let others = if is_given_by_group { 0o007 } else { 0o077 };
+    if mode & others != 0 {
         tracing::warn!(path = %path.display(), mode = format!("{mode:04o}"), "private key is readable by other users, set mode 0600");
     }
 }
