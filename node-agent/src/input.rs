@@ -62,6 +62,7 @@ impl Input {
             ..options.clone()
         };
         // The hooks are attached before /proc is read, so that no new process is missed.
+        let attached_ns = boot_ns();
         let mut source = KernelSource::open(&unfiltered)?;
         if let Some(thread) = dns_thread {
             source = thread.run(move || {
@@ -88,6 +89,7 @@ impl Input {
         let snapshot = host
             .snapshot()
             .context("failed to read the processes of this host")?;
+        let snapshot_period_ns = attached_ns..boot_ns();
         info!(
             processes = snapshot.processes.len(),
             "read running processes"
@@ -101,6 +103,7 @@ impl Input {
             name_service: NameService::get(),
             supervisor_pid: Supervisor::get().map(|supervisor| supervisor.pid),
             responder_pid: crate::respond::responder_pid(),
+            snapshot_period_ns,
             ..enrich::Options::for_scope(&options.scope)
         };
         let mut enricher = Enricher::new(&snapshot, Box::new(host), enrich_options);

@@ -11,6 +11,7 @@ mod resync;
 mod state_update;
 
 use std::collections::BTreeSet;
+use std::ops::Range;
 use std::sync::Arc;
 
 use ipnet::IpNet;
@@ -69,6 +70,11 @@ pub struct Options {
     pub supervisor_pid: Option<u32>,
     /// The responder. Its events and those of its collectors are ignored, as those of the agent are.
     pub responder_pid: Option<u32>,
+    /// The time from attaching the hooks to the end of the snapshot, in nanoseconds since boot.
+    /// The snapshot can show a process as it was only after its events of this time: the mounts of
+    /// a starting container would seem to be those of its application. So these events update the
+    /// state, but only execs are passed on, which name their own program.
+    pub snapshot_period_ns: Range<u64>,
 }
 
 impl Options {
@@ -98,6 +104,7 @@ impl Default for Options {
             name_service: None,
             supervisor_pid: None,
             responder_pid: None,
+            snapshot_period_ns: 0..0,
         }
     }
 }
@@ -333,6 +340,11 @@ impl Enricher {
         event
     }
 
+    /// Returns whether the snapshot can be newer than an event of this time.
+    fn precedes_snapshot(&self, boot_ns: u64) -> bool {
+        self.options.snapshot_period_ns.contains(&boot_ns)
+    }
+
     /// Performs periodic work. Its schedule depends only on the timestamps of events, so that a
     /// replay has the same result.
     fn refresh(&mut self, now_ns: u64) {
@@ -368,7 +380,9 @@ impl Enricher {
 
         let in_scope = self.is_in_scope(id);
         self.counters.out_of_scope += u64::from(!in_scope);
-        let is_required = in_scope && self.options.event_kinds.contains(kind);
+        let is_exec = matches!(&kernel_event.data, KernelEventData::Exec(exec) if exec.result >= 0);
+        let knows_program = is_exec || !self.precedes_snapshot(kernel_event.boot_ns);
+        let is_required = in_scope && knows_program && self.options.event_kinds.contains(kind);
         // A network event is built even if it is not required, because building it updates the
         // state of its socket. It is discarded further below.
         if !is_required && !matches!(kernel_event.data, KernelEventData::Network(_)) {

@@ -107,7 +107,7 @@ impl Enricher {
 
         // The table has the privileges that the process can get legitimately. Any others are marked
         // as unexplained, unless the executable grants them, as a setuid program does.
-        let unexplained = !exec.exe_privileged && !self.processes.privileges(id).allows(task);
+        let unexplained = !exec.exe_privileged && !self.privileges_at(id, now_ns).allows(task);
         self.processes
             .set_privileges(id, Privileges::after_exec(task));
         self.processes.set_parent(id, parent);
@@ -138,6 +138,16 @@ impl Enricher {
         self.open_logins.add(id, &self.processes);
 
         self.resolve_script(id);
+    }
+
+    /// Returns the privileges that a process can have at the time of an event. The snapshot says
+    /// nothing about the time before it, because the process may have dropped privileges since.
+    fn privileges_at(&self, id: ProcessInstance, boot_ns: u64) -> Privileges {
+        if self.precedes_snapshot(boot_ns) {
+            Privileges::UNKNOWN
+        } else {
+            self.processes.privileges(id)
+        }
     }
 
     /// Returns the container of a process that has executed a program.
@@ -236,7 +246,7 @@ impl Enricher {
         }
 
         // The child is marked if it has privileges that its creator cannot have got legitimately.
-        let privileges = self.processes.privileges(creator);
+        let privileges = self.privileges_at(creator, now_ns);
         process.unexplained_privileges = !privileges.allows(task);
         let in_scope = self.starts_in_scope(child) || self.processes.in_scope(creator);
         self.processes
@@ -340,7 +350,7 @@ impl Enricher {
         let names = self.names_of(task, &scope);
 
         let boot_offset_ns = self.boot_offset_ns;
-        let privileges = self.processes.privileges(id);
+        let privileges = self.privileges_at(id, now_ns);
         self.processes
             .set_privileges(id, privileges.after_change(task));
         self.processes.update(id, |process| {

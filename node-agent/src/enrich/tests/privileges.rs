@@ -1,8 +1,10 @@
 //! Detection of privileges that a process did not get through a documented kernel mechanism.
 
-use super::test_host::{TestHost, enricher, exec, fork, kernel_event, task, task_of};
+use super::test_host::{
+    SECOND_NS, TestHost, enricher, exec, fork, kernel_event, snapshot, task, task_of,
+};
 use crate::capture::kernel_event::{Exec, KernelEvent, KernelEventData, Scalar};
-use crate::enrich::Enricher;
+use crate::enrich::{Enricher, Options};
 
 const ALL_CAPABILITIES: u64 = 0x1ff_ffff_ffff;
 const CONTAINER_DEFAULT: u64 = 0xa804_25fb;
@@ -215,4 +217,32 @@ fn dropped_events_cause_no_marks() {
         ))
         .expect("an exec is an event");
     assert!(!event.process.unexplained_privileges);
+}
+
+/// At the boot of a node, containers start together with the agent. The snapshot then shows the
+/// unprivileged application, and the waiting events show how the runtime has prepared it as root.
+#[test]
+fn events_from_before_the_snapshot_are_not_blamed_on_the_program_in_it() {
+    let mut snapshot = snapshot();
+    let application = &mut snapshot.processes[0];
+    application.uid = 1000;
+    application.namespaces[3] = HOST_USER_NAMESPACE;
+    let options = Options {
+        snapshot_period_ns: 9 * SECOND_NS..11 * SECOND_NS,
+        ..Options::default()
+    };
+    let mut enricher = Enricher::new(&snapshot, Box::new(TestHost::default()), options);
+
+    let preparation = setuid(100, 1000, ALL_CAPABILITIES, HOST_USER_NAMESPACE);
+    assert!(enricher.handle(&preparation).is_none());
+    let start = with_credentials(exec(100, 1, "shop"), 1000, 0, HOST_USER_NAMESPACE);
+    let started = enricher.handle(&start).unwrap();
+    assert!(!started.process.unexplained_privileges);
+
+    let after_snapshot = KernelEvent {
+        boot_ns: 11 * SECOND_NS,
+        ..preparation
+    };
+    let escalated = enricher.handle(&after_snapshot).unwrap();
+    assert!(escalated.process.unexplained_privileges);
 }
