@@ -70,9 +70,10 @@ test_surroundings() {
   [ "$(count_printed app.kubernetes.io/name=falco --container falco)" = 1 ]
   [ "$(count_printed app.kubernetes.io/instance=falco --all-containers)" = 1 ]
 
-  kubectl -n falco run sender --restart Never --command --image "$(kubectl -n falco get daemonset falco-agent \
-    -o 'jsonpath={.spec.template.spec.containers[0].image}')" -- \
-    wget -qO- --post-data '{"rule": "From another sender", "priority": "Notice"}' http://falco-falcosidekick:2801/
+  local namespace=falco
+  start_shell falco sender
+  echo '{"rule": "From another sender", "priority": "Notice"}' |
+    kubectl -n falco exec -i sender -- sh -c 'wget -qO- --post-data "$(cat)" http://falco-falcosidekick:2801/'
   expect falco_shows 'From another sender' alerts list
   kubectl -n falco delete pod sender
 }

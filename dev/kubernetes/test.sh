@@ -46,8 +46,8 @@ is_notified() {
 }
 
 agent_image() {
-  kubectl -n "$namespace" get daemonset tiercel-agent \
-    -o 'jsonpath={.spec.template.spec.containers[0].image}'
+  kubectl -n "$namespace" get daemonsets --selector app.kubernetes.io/component=agent \
+    -o 'jsonpath={.items[0].spec.template.spec.containers[0].image}'
 }
 
 # start_shell NAMESPACE POD [OPTION...]: starts a pod in which the test can run commands
