@@ -81,13 +81,7 @@ impl OffendingProcess {
             started_boot_ns.is_none_or(|started| started / TICK_NS == process.start_ticks)
         };
         if let Some(process) = host.process(self.pid).filter(is_same) {
-            self.container = container_id_in_path(&process.cgroup).map(Into::into);
-            self.program = process.exe_path;
-            self.command = process.arguments.join(" ").into();
-            self.name = process.name;
-            self.parent_pid = process.parent_pid;
-            self.uid = process.uid;
-            self.login_uid = process.login_uid;
+            self.update(process);
         }
 
         // Without a name, nothing is known about the process, and `uid` is only a default.
@@ -97,6 +91,22 @@ impl OffendingProcess {
         self.user = host
             .user_name(self.uid)
             .unwrap_or_else(|| self.uid.to_string().into());
+    }
+
+    fn update(&mut self, process: ScannedProcess) {
+        // An exiting process is still in /proc, but has lost its executable and its arguments.
+        if !process.exe_path.is_empty() {
+            self.program = process.exe_path;
+        }
+        if !process.arguments.is_empty() {
+            self.command = process.arguments.join(" ").into();
+        }
+
+        self.container = container_id_in_path(&process.cgroup).map(Into::into);
+        self.name = process.name;
+        self.parent_pid = process.parent_pid;
+        self.uid = process.uid;
+        self.login_uid = process.login_uid;
     }
 
     /// Returns whether the process manages the agent: init, the parent, or the runtime of its
@@ -148,5 +158,28 @@ impl std::fmt::Display for OffendingProcess {
                 self.name, self.pid, self.user
             ),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn runtime_is_recognised_while_it_exits() {
+        let shim_pid = 50;
+        let mut runc = OffendingProcess {
+            program: "runc".into(),
+            command: "runc kill".into(),
+            ..OffendingProcess::unknown(60)
+        };
+
+        runc.update(ScannedProcess {
+            parent_pid: shim_pid,
+            ..ScannedProcess::default()
+        });
+
+        assert!(runc.is_manager(shim_pid));
+        assert_eq!(&*runc.command, "runc kill");
     }
 }

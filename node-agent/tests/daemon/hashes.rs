@@ -9,11 +9,12 @@ const RULES: &str = "
    output: '%indicator.list %indicator.value'}
 ";
 
-/// Runs a copy of a shell from a memfd. That shell waits for the alert of its own start.
-const FROM_MEMFD: &str = "import os, sys
+/// Runs a copy of a shell from a memfd. That shell waits for the alert of its own start. Its mark is
+/// no argument of Python, whose start would raise an alert with the same mark.
+const FROM_MEMFD: &str = "import os
 file = os.memfd_create('x')
 os.write(file, open('shell', 'rb').read())
-os.execv(f'/proc/self/fd/{file}', ['sh', '-c', '. ./wait.sh', sys.argv[1]])";
+os.execv(f'/proc/self/fd/{file}', ['sh', '-c', '. ./wait.sh', 'memfd-loud'])";
 
 /// Waits until there is an alert that contains `$0` or `$1`, for half a minute at most.
 const WAIT: &str =
@@ -75,7 +76,7 @@ fn warning_has_the_hashes_of_its_program_and_script() {
         shell.run(
             "cp shell brief; ./brief -c : brief-loud
              cp shell deleted; ./deleted -c 'rm deleted; . ./wait.sh' deleted-loud
-             /usr/bin/python3 memfd.py memfd-loud
+             /usr/bin/python3 memfd.py
              printf 'rm $0\\n. ./wait.sh\\n' | tee script >copy; cp shell dash; ./dash script script-loud
              ./shell -c : notice-quiet",
         );
