@@ -125,10 +125,16 @@ pub(super) fn start_from(
             .build()?;
         let traffic = traffic_of_agent(senders, amount);
 
-        // `number` selects the member to which the agent connects first. `below` gives the agent
-        // findings of its own.
+        // Findings ignore the digits in a path. If the same finding came from several hosts, the
+        // cluster would combine their notifications, and a benchmark would count them as lost.
+        let own_name = match senders.content {
+            Content::Numbered { .. } => format!("{name}/{}", "x".repeat(number + 1)),
+            Content::Recorded(_) => name.clone(),
+        };
+
+        // `number` selects the member to which the agent connects first.
         let mut storm =
-            Storm::against(cluster, number, tls, SpoolId::random(), traffic)?.below(&name);
+            Storm::against(cluster, number, tls, SpoolId::random(), traffic)?.below(&own_name);
         if amount.rate == UNLIMITED_RATE {
             storm = storm.patient();
         }
