@@ -223,6 +223,8 @@ stop() {
     rm -rf "$here" "$CONTAINERD_ADDRESS"{,.ttrpc}
     find /sys/fs/cgroup/{,*/}kubepods -depth -type d -delete 2>/dev/null || true
   }
+  # The link would last as long as any process in the namespace.
+  ip link delete tk-outside 2>/dev/null || true
   ip netns delete "$network" 2>/dev/null || true
 }
 
