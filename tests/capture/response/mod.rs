@@ -89,7 +89,9 @@ impl Host {
             .scratch
             .write(&format!("script-{}.sh", self.children.len()), script)
             .unwrap();
-        let mut shell = self.scope.command(Path::new("bash"));
+        // A search in PATH would begin the process with failed execs. The agent would then read it
+        // from /proc, where it may already be the suspect, and raise an alert for each of them.
+        let mut shell = self.scope.command(Path::new("/bin/bash"));
         let child = shell
             .arg(file)
             .current_dir(self.scratch.path())
