@@ -62,7 +62,7 @@ impl Input {
             ..options.clone()
         };
         // The hooks are attached before /proc is read, so that no new process is missed.
-        let attached_ns = boot_ns();
+        let loading_from_ns = boot_ns();
         let mut source = KernelSource::open(&unfiltered)?;
         if let Some(thread) = dns_thread {
             source = thread.run(move || {
@@ -89,7 +89,7 @@ impl Input {
         let snapshot = host
             .snapshot()
             .context("failed to read the processes of this host")?;
-        let snapshot_period_ns = attached_ns..boot_ns();
+        let snapshot_period_ns = loading_from_ns..boot_ns();
         info!(
             processes = snapshot.processes.len(),
             "read running processes"

@@ -88,7 +88,8 @@ pub(super) async fn identify(
 fn no_cluster(config: &Config) -> String {
     format!(
         "{} has the data of no cluster, and this node may not found one. To join a cluster, use \
-         `tiercelctl cluster add`, after `cluster remove` if this node has lost its data; after the loss of the only member, `tiercel-aggregator restore`. \
+         `tiercelctl cluster add`. If this node was a member, use `tiercelctl cluster remove` first. \
+         After the loss of the only member, use `tiercel-aggregator restore`. \
          For a new cluster, use `tiercel-aggregator init` or set `cluster.bootstrap: true`",
         config.data_dir.display()
     )

@@ -1,8 +1,8 @@
 //! `login` and `logout`. The session is stored in a file that only the user can read.
 
-use std::fs::{self, OpenOptions};
+use std::fs;
 use std::io::Write as _;
-use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
+use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, bail, ensure};
@@ -12,6 +12,7 @@ use tiercel_rest::{AuthorKind, Empty, Login, Secret, Session};
 use super::users::read_password;
 use crate::client::{Client, Connection, session_file};
 use crate::output::message;
+use crate::private_file;
 
 const SESSION: &str = "/api/v1/session";
 
@@ -97,14 +98,7 @@ fn write(path: &Path, session: &str) -> std::io::Result<()> {
             .create(folder)?;
     }
 
-    // The session goes to a new file, because an existing file would keep its permissions.
     let new = path.with_extension("new");
-    drop(fs::remove_file(&new));
-    OpenOptions::new()
-        .write(true)
-        .create_new(true)
-        .mode(0o600)
-        .open(&new)?
-        .write_all(session.as_bytes())?;
+    private_file::create(&new)?.write_all(session.as_bytes())?;
     fs::rename(new, path)
 }

@@ -9,8 +9,8 @@ const RULES: &str = "
    output: '%indicator.list %indicator.value'}
 ";
 
-/// Runs a copy of a shell from a memfd. That shell waits for the alert of its own start. Its mark is
-/// no argument of Python, whose start would raise an alert with the same mark.
+/// Runs a copy of a shell from a memfd. That shell waits for the alert of its own start. The mark
+/// `memfd-loud` is in this script, because as an argument it would also raise an alert about Python.
 const FROM_MEMFD: &str = "import os
 file = os.memfd_create('x')
 os.write(file, open('shell', 'rb').read())

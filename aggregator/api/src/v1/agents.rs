@@ -293,7 +293,7 @@ impl<'a> Majority<'a> {
     }
 }
 
-/// An agent can send its first heartbeat before it has loaded its rules.
+/// Returns whether the agent has reported its rules. Its first heartbeat can lack them.
 fn has_rules(agent: &Agent) -> bool {
     !agent.report.rules_sha256.is_empty()
 }

@@ -1,9 +1,8 @@
 //! `cluster backup` and `cluster verify-backup`. The first line of a backup is a JSON manifest with
 //! size and checksum.
 
-use std::fs::{self, File, OpenOptions};
+use std::fs::{self, File};
 use std::io::{self, BufRead as _, BufReader, Write as _};
-use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::Path;
 
 use anyhow::{Context as _, bail, ensure};
@@ -12,6 +11,7 @@ use serde_json::{Value, json};
 
 use crate::client::Client;
 use crate::output::{Output, text};
+use crate::private_file;
 
 /// Limit for the manifest, which has about 300 bytes.
 const MANIFEST_BYTES_MAX: usize = 64 << 10;
@@ -37,7 +37,8 @@ pub(super) async fn fetch(
 
     let partial = file.with_added_extension("partial");
     let writing = || format!("failed to write {}", partial.display());
-    let mut written = create_private(&partial).with_context(writing)?;
+    // A backup has the hashes of passwords.
+    let mut written = private_file::create(&partial).with_context(writing)?;
     while let Some(chunk) = response
         .chunk()
         .await
@@ -51,17 +52,6 @@ pub(super) async fn fetch(
     check(&partial)?;
     fs::rename(&partial, file).with_context(|| format!("failed to create {}", file.display()))?;
     verify(file, output)
-}
-
-/// Creates a file that only its owner can read, because a backup has the hashes of passwords.
-fn create_private(path: &Path) -> io::Result<File> {
-    // The file of an interrupted download would keep its permissions.
-    drop(fs::remove_file(path));
-    OpenOptions::new()
-        .write(true)
-        .create_new(true)
-        .mode(0o600)
-        .open(path)
 }
 
 /// Verifies a backup and prints its manifest.

@@ -70,10 +70,12 @@ pub struct Options {
     pub supervisor_pid: Option<u32>,
     /// The responder. Its events and those of its collectors are ignored, as those of the agent are.
     pub responder_pid: Option<u32>,
-    /// The time from attaching the hooks to the end of the snapshot, in nanoseconds since boot.
-    /// The snapshot can show a process as it was only after its events of this time: the mounts of
-    /// a starting container would seem to be those of its application. So these events update the
-    /// state, but only execs are passed on, which name their own program.
+    /// The period from loading the hooks to the end of the snapshot, in nanoseconds since boot.
+    ///
+    /// The snapshot can be newer than an event of this period. For example, runc mounts file systems
+    /// and then executes the application, and the snapshot shows only the application. So the events
+    /// of this period update the state, but are not passed on. Successful execs are the exception,
+    /// because an exec names its own program.
     pub snapshot_period_ns: Range<u64>,
 }
 
