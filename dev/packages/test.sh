@@ -32,6 +32,19 @@ inside systemctl daemon-reload
 token=$(inside tiercelctl agents token create | sed -n 's/.*--token //p')
 ! inside tiercel-agent join --server 127.0.0.2:2802 --token "$token" ||
   fail 'the certificate is not for this address'
+refused 'Forbidden: unknown, used or expired agent token; ' inside tiercel-agent join --server aggregator-1.example.org:2802 \
+  --token "unknown:${token#*:}"
+
+# The service reads only /etc/tiercel/agent.yaml, so systemd skips it after this command.
+cat >"$root/root/elsewhere.yaml" <<'END'
+node: {name: elsewhere}
+uplink:
+  aggregators: [aggregator-1.example.org:5050]
+  tls: {ca_file: /root/elsewhere-ca.pem, cert_file: /root/elsewhere.pem, key_file: /root/elsewhere.pem}
+END
+refused 'the service is not running' inside tiercel-agent join --config /root/elsewhere.yaml \
+  --server aggregator-1.example.org:2802 --token "$token"
+
 inside tiercel-agent join --server wrong.example.org:2802 --token "$token" | grep 'not joined yet'
 expect inside bash -c '</dev/tcp/127.0.0.1/8765'
 inside systemd-run --quiet --wait -p StandardOutput=null tac /etc/shadow

@@ -52,7 +52,8 @@ pub struct RequestError {
     pub may_have_arrived: bool,
     /// Whether a server was reached, but the TLS handshake failed.
     pub is_tls_error: bool,
-    message: String,
+    /// Description for people. It ends with the start of the response's body, if there was one.
+    pub message: String,
 }
 
 impl HttpOptions {

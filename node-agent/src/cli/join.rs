@@ -125,6 +125,12 @@ pub(super) async fn join(arguments: &Arguments) -> anyhow::Result<bool> {
         systemctl("enable")?;
         writeln!(stdout(), "waiting until the agent has started")?;
         systemctl(if is_waiting { "restart" } else { "start" })?;
+
+        // Starting also succeeds if systemd skips the unit, because its configuration is missing.
+        ensure!(
+            systemctl("is-active").is_ok(),
+            "the service is not running. It reads {DEFAULT_PATH}; see `systemctl status tiercel-agent`"
+        );
         writeln!(stdout(), "the agent watches this host")?;
     }
     Ok(true)

@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use tiercel_certs::{SigningRequest, replace_ca_file, split_token};
-use tiercel_http_client::{HttpOptions, read_text};
+use tiercel_http_client::{HttpOptions, RequestError, read_text};
 use tiercel_proto::v1::ingest_client::IngestClient;
-use tiercel_rest::{AgentAdded, NewAgent, Secret};
+use tiercel_rest::{AgentAdded, ErrorDetails, ErrorResponse, NewAgent, Secret};
 use tiercel_tls::{ClientTls, Credentials, Role, TlsFiles};
 use tonic::Code;
 
@@ -95,7 +95,8 @@ pub async fn join(
         ..HttpOptions::default()
     }
     .client(&[])?;
-    let response = read_text(client.send(client.post().json(&agent)).await?).await?;
+    let response = client.send(client.post().json(&agent)).await;
+    let response = read_text(response.map_err(explain_refusal)?).await?;
 
     let AgentAdded {
         certificate,
@@ -104,4 +105,17 @@ pub async fn join(
         .with_context(|| format!("unexpected response of {server}"))?;
     request.save(&certificate, tls)?;
     Ok(aggregators)
+}
+
+/// Replaces the JSON with which an aggregator has refused a request by its message and its hint.
+fn explain_refusal(mut error: RequestError) -> RequestError {
+    if let Some(start) = error.message.find('{')
+        && let Ok(response) = serde_json::from_str::<ErrorResponse>(&error.message[start..])
+    {
+        let ErrorDetails { message, hint, .. } = response.error;
+        error
+            .message
+            .replace_range(start.., &format!("{message}; {hint}"));
+    }
+    error
 }
