@@ -19,8 +19,9 @@ const FILE_NAME: &str = "shared-in-use.yaml";
 pub enum SharedCheck {
     /// The file has the shared sections, so they were validated with it.
     InFile,
-    /// The node has not got the shared configuration from the cluster yet.
-    NotReceived,
+    /// The node has not got the shared configuration from the cluster yet, or has failed to keep a
+    /// copy of it.
+    NoCopy,
     /// The node can use all of the shared configuration.
     Valid(Vec<ConfigWarning>),
 }
@@ -38,7 +39,7 @@ impl Config {
         let path = self.data_dir.join(FILE_NAME);
         let text = match fs::read_to_string(&path) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
-                return Ok(SharedCheck::NotReceived);
+                return Ok(SharedCheck::NoCopy);
             }
             result => result.with_context(|| format!("failed to read {}", path.display()))?,
         };
@@ -52,7 +53,8 @@ impl Config {
 }
 
 /// Writes the copy, unless it is up to date. Only the owner can read it, because the configuration
-/// may contain secrets.
+/// may contain secrets. If writing fails, as on a full disk, the outdated copy is removed, so that
+/// `check` does not judge a configuration that is no longer used.
 pub(crate) async fn keep_copy(config: Arc<SharedConfig>, data_dir: &Path) {
     if config.is_absent() {
         return;
@@ -64,10 +66,36 @@ pub(crate) async fn keep_copy(config: Arc<SharedConfig>, data_dir: &Path) {
         if fs::read_to_string(&path).is_ok_and(|copy| copy == *text) {
             return Ok(());
         }
-        private_file::write(&path, text)
+        private_file::write(&path, text).inspect_err(|_| {
+            // There may be no copy. The error of writing is the one to report.
+            let _ = fs::remove_file(&path);
+        })
     });
 
     if let Ok(Err(error)) = written.await {
         tracing::warn!(%error, "failed to keep a copy of the shared configuration in `data_dir`");
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn with_receiver(name: &str) -> Arc<SharedConfig> {
+        let text = format!("{{receivers: [{{name: {name}}}], route: {{receiver: {name}}}}}");
+        Arc::new(read_shared("shared.yaml", &text).0.unwrap())
+    }
+
+    #[tokio::test]
+    async fn copy_that_cannot_be_replaced_is_removed() {
+        let data_dir = tempfile::tempdir().unwrap();
+        let copy = data_dir.path().join(FILE_NAME);
+        keep_copy(with_receiver("first"), data_dir.path()).await;
+        assert!(fs::read_to_string(&copy).unwrap().contains("first"));
+
+        // A directory in the place of the temporary file makes the next write fail.
+        fs::create_dir(copy.with_extension("partial")).unwrap();
+        keep_copy(with_receiver("second"), data_dir.path()).await;
+        assert!(!copy.exists());
     }
 }

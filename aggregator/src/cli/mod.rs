@@ -257,9 +257,9 @@ fn check(arguments: &ConfigArguments) -> anyhow::Result<()> {
 
     match config.check_shared_in_use()? {
         SharedCheck::InFile => {}
-        SharedCheck::NotReceived => eprintln!(
-            "warning: routes and receivers are not checked, because this member has not got them \
-             from the cluster yet"
+        SharedCheck::NoCopy => eprintln!(
+            "warning: routes and receivers are not checked, because this member has no copy of \
+             them. It keeps one once it has got them from the cluster"
         ),
         SharedCheck::Valid(warnings) => {
             for warning in warnings {
