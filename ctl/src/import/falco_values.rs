@@ -14,7 +14,7 @@ use super::section::{Section, text};
 use super::{falco_notifications, falco_rules};
 
 /// The default values of our chart.
-const OWN_VALUES: &str = include_str!("../../../deploy/helm/tiercel/values.yaml");
+pub(super) const OWN_VALUES: &str = include_str!("../../../deploy/helm/tiercel/values.yaml");
 
 /// Maps the values of Falco that shape Kubernetes objects to ours. Our chart uses the same file.
 const OBJECT_VALUES: &str = include_str!("../../../deploy/helm/tiercel/falco-values.yaml");

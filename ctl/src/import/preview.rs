@@ -7,11 +7,12 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, bail, ensure};
 use clap::Args;
+use regex::{Regex, escape};
 use serde::Serialize;
 use serde_json::Value;
 
 use super::converter::Converter;
-use super::falco_values::{self, parse_values};
+use super::falco_values::{self, OWN_VALUES, parse_values};
 use super::input::Input;
 use super::section::text;
 use super::wrappers;
@@ -93,7 +94,7 @@ impl Preview {
         };
 
         let mut preview = Self {
-            refusals: release.refusals(),
+            refusals: [release.misspelt_values()?, release.refusals()].concat(),
             ignored: converter.notes().collect(),
             ..Self::default()
         };
@@ -254,6 +255,22 @@ impl Release<'_> {
             .collect()
     }
 
+    /// Returns a refusal for each unknown value whose name is nearly that of a value of our chart.
+    fn misspelt_values(&self) -> anyhow::Result<Vec<String>> {
+        let own_values = parse_values(OWN_VALUES)?;
+        let is_known = |name: &str| name == "image" || own_values.get(name).is_some();
+
+        let mut refusals = Vec::new();
+        for own in names(&own_values) {
+            let misspelt = misspellings_of(own)?;
+            for name in names(&self.falco).filter(|name| !is_known(name) && misspelt.is_match(name))
+            {
+                refusals.push(format!("The value {name} is unknown. Did you mean {own}?"));
+            }
+        }
+        Ok(refusals)
+    }
+
     fn refusals(&self) -> Vec<String> {
         let falco = &self.falco;
         let keep_falco = "Keep a release of Falco for it, which sends its alerts to Tiercel.";
@@ -276,6 +293,14 @@ impl Release<'_> {
                     .to_owned(),
             );
         }
+        if self.tiercel["sidekickService"]["enabled"] == true
+            && self.sidekick_name() == self.prefix()
+        {
+            refusals.push(format!(
+                "Two Services would have the name {}. Set fullnameOverride to another name.",
+                self.prefix()
+            ));
+        }
         if let Some(path) = self.path_of_web_ui() {
             refusals.push(format!(
                 "The Ingress of the web UI has the path {path}. Give the web UI a host of its own."
@@ -297,4 +322,24 @@ impl Release<'_> {
             .filter_map(|path| path.as_str().or(path["path"].as_str()))
             .find(|path| !["", "/", "/*"].contains(path))
     }
+}
+
+/// Returns the keys at the top of a file of values.
+fn names(values: &Value) -> impl Iterator<Item = &str> {
+    let keys = values.as_object().into_iter().flat_map(|map| map.keys());
+    keys.map(String::as_str)
+}
+
+/// Returns a pattern for the names that differ from `name` by a missing or an additional letter, or
+/// by up to two wrong letters in a row. `name` must be ASCII.
+fn misspellings_of(name: &str) -> Result<Regex, regex::Error> {
+    let rest_from = |start: usize| escape(name.get(start..).unwrap_or_default());
+    let alternatives: Vec<_> = (0..name.len())
+        .map(|index| {
+            let before = escape(&name[..index]);
+            let (after_one, after_two) = (rest_from(index + 1), rest_from(index + 2));
+            format!("{before}(.{{0,2}}{after_one}|..{after_two})")
+        })
+        .collect();
+    Regex::new(&format!("(?i)^({})$", alternatives.join("|")))
 }

@@ -105,6 +105,9 @@
   aggregator: [lacks its volume, "config.d]: set `agent.config`", FALCOCTL_ARTIFACT_INSTALL_REFS]
 - {values: {customRules: [], service: {a: b}, imageTag: a}, aggregator: [imageTag, service]}
 - {values: {agnet: {a: b}}, error: ["did you mean agent?"]}
+- {values: {falco: {}, agnet: {a: b}}, error: ["did you mean agent?"]}
+- {values: {falco: {}, Aggregatr: {a: b}}, error: ["did you mean aggregator?"]}
+- {values: {fullnameOverride: falco-falcosidekick, falcosidekick: {enabled: true}}, error: [two Services would have the name falco-falcosidekick]}
 - {values: {falco: {grpc: {enabled: true, unixSocketPath: ""}}}, agent: [not 5060]}
 - {values: {certs: {existingSecret: a}, falco: {grpc: {enabled: true, bind_address: "0.0.0.0:5061"}}}, agent: ["listen: '[::]:5060'", server.key], aggregator: [the port is 5060]}
 - {values: {falco: {file_output: {enabled: true, filename: /var/log/a}}}, agent: [/var/lib/tiercel/a], aggregator: [no volume has this path]}
