@@ -457,10 +457,34 @@ fn warn_if_readable_by_others(path: &Path) {
     };
     let mode = metadata.mode() & 0o777;
 
-    // Kubernetes gives the files of a Secret to root, and lets the pod read them through its group.
-    let is_given_by_group = metadata.uid() == 0 && metadata.gid() == getegid().as_raw();
-    let others = if is_given_by_group { 0o007 } else { 0o077 };
-    if mode & others != 0 {
+    let is_of_own_group = metadata.gid() == getegid().as_raw();
+    if is_open_to_others(mode, metadata.uid(), is_of_own_group) {
         tracing::warn!(path = %path.display(), mode = format!("{mode:04o}"), "private key is readable by other users, set mode 0600");
+    }
+}
+
+/// Returns whether a file with this mode is open to more users than its owner and this process.
+fn is_open_to_others(mode: u32, owner: u32, is_of_own_group: bool) -> bool {
+    // Kubernetes gives the files of a Secret to root, and lets the pod read them through its group.
+    let is_given_by_group = owner == 0 && is_of_own_group;
+    let others = if is_given_by_group { 0o007 } else { 0o077 };
+    mode & others != 0
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_key_of_root_may_be_open_to_the_group_of_the_process() {
+        const ROOT: u32 = 0;
+        const USER: u32 = 1000;
+
+        assert!(!is_open_to_others(0o600, USER, true));
+        assert!(!is_open_to_others(0o440, ROOT, true));
+
+        assert!(is_open_to_others(0o444, ROOT, true));
+        assert!(is_open_to_others(0o440, ROOT, false));
+        assert!(is_open_to_others(0o440, USER, true));
     }
 }

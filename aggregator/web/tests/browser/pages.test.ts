@@ -342,6 +342,40 @@ test("an admin sees the agents of each node, and adds a node", async () => {
   await admin.context().close();
 });
 
+test("an admin gets the command with which a new host joins", async () => {
+  const admin = await openPage(browser);
+  await logIn(admin, "operator");
+  await admin.getByRole("navigation", { name: "Pages" }).waitFor();
+  await admin.goto("/cluster");
+  await admin.getByRole("button", { name: "Add node" }).click();
+
+  // The members of this cluster lack the keys of the CAs, so they refuse to set up a host.
+  const request = admin.waitForRequest("**/v1/cluster/members");
+  await admin.getByLabel("DNS name or IP address").fill(" fd00::5 ");
+  await admin.keyboard.press("Enter");
+  expect((await request).postDataJSON()).toEqual({
+    name: "fd00--5",
+    raft: "[fd00::5]:5051",
+    ingest: "[fd00::5]:5050",
+    needs_keys: true,
+  });
+  await admin.getByRole("dialog").getByRole("alert").waitFor();
+
+  // Without the request for the keys, they create a token. The test of the tutorials uses the keys.
+  await admin.route("**/v1/cluster/members", (route) =>
+    route.continue({ postData: { ...route.request().postDataJSON(), needs_keys: false } }),
+  );
+  await admin.getByLabel("DNS name or IP address").fill("127.0.0.5");
+  await admin.keyboard.press("Enter");
+  const command = await admin.getByRole("dialog").getByRole("status").locator("code").innerText();
+  const server = new URL(admin.url()).host;
+  expect(command.split(" | ")).toEqual([
+    expect.stringMatching(/^echo \S{20,}$/),
+    `tiercel-aggregator join --server ${server}`,
+  ]);
+  await admin.context().close();
+});
+
 async function takePictures(window: Page, name: string): Promise<void> {
   await window.setViewportSize(PHONE);
   await takePicture(window, `${name}-phone`);
