@@ -277,7 +277,13 @@ fn is_due(last: &LastHeartbeat, known: Option<&Agent>, now: Now) -> bool {
     let has_returned = known.state != AgentState::Connected && passed_ms > 0;
     let needs_new_rates = old.dropped != new.dropped || known.rates.is_none();
 
+    // The first heartbeat of an agent precedes the description of its rules.
+    let has_first_rules = old.rules_description_sha256.is_empty()
+        && !new.rules_description_sha256.is_empty()
+        && passed_ms > 0;
+
     has_returned
+        || has_first_rules
         || passed_ms >= REFRESH_MS
         || (passed_ms >= DROPS_MS && needs_new_rates)
         || (passed_ms >= CHANGES_MS && has_other_changes)
@@ -375,6 +381,31 @@ mod tests {
         fn check_until(&mut self, seconds: std::ops::RangeInclusive<u64>) -> Vec<String> {
             seconds.flat_map(|second| self.check(second)).collect()
         }
+    }
+
+    #[test]
+    fn first_rules_of_an_agent_are_written_at_once_and_further_ones_are_delayed() {
+        let mut fixture = Fixture::new();
+        let mut report_rules = |second: u64, sha256: &str| {
+            let heartbeat = HeartbeatReport {
+                agent: "web-1".into(),
+                ago_ms: 0,
+                report: AgentReport {
+                    rules_description_sha256: sha256.into(),
+                    ..AgentReport::default()
+                },
+                presence: Presence::Running,
+                address: None,
+            };
+            let now = fixture.now(second).here;
+            fixture.liveness.record(vec![heartbeat], now);
+            fixture.check(second)
+        };
+
+        assert_eq!(report_rules(0, ""), ["web-1 heartbeat"]);
+        assert_eq!(report_rules(1, "first"), ["web-1 heartbeat"]);
+        assert_eq!(report_rules(2, "second"), [""; 0]);
+        assert_eq!(report_rules(3, ""), [""; 0]);
     }
 
     #[test]

@@ -257,7 +257,13 @@ impl Worker {
                 self.has_unsynced_critical = true;
                 self.spool.append(&alerts, now);
             }
-            WorkerCommand::Report(report) => self.report = report,
+            WorkerCommand::Report(report) => {
+                // The cluster needs new rules at once, for the advice in its notifications.
+                if report.rules != self.report.rules {
+                    self.apply(Input::StatusChanged, now);
+                }
+                self.report = report;
+            }
             WorkerCommand::SendActivity(activity) => self.queue_activity(activity),
             WorkerCommand::Connection { attempt, event } if attempt == self.attempt => {
                 self.handle_event(event, now)

@@ -183,6 +183,29 @@ async fn alerts_reach_the_cluster_under_the_name_in_the_certificate() {
 }
 
 #[actix::test]
+async fn new_rules_are_announced_before_the_next_regular_heartbeat() {
+    let setup = Setup::new();
+    let aggregator = setup.aggregator("a1", ResponseMode::Good);
+    let agent = setup.agent(&[&aggregator.address]);
+    let heartbeats = || setup.cluster.read(|counts| counts.heartbeats.clone());
+    wait_until("the first heartbeat", || !heartbeats().is_empty()).await;
+
+    assert!(agent.try_report(NodeReport {
+        rules: "description".into(),
+        ..NodeReport::default()
+    }));
+    let with_rules = || {
+        let mut all = heartbeats().into_iter();
+        all.find(|heartbeat| !heartbeat.rules_description_sha256.is_empty())
+    };
+    wait_until("a heartbeat with rules", || with_rules().is_some()).await;
+
+    // Regular heartbeats are ten seconds apart.
+    let nanos = with_rules().unwrap().time_unix_nanos - heartbeats()[0].time_unix_nanos;
+    assert!(Duration::from_nanos(nanos) < Duration::from_secs(9));
+}
+
+#[actix::test]
 async fn certificate_is_renewed_before_it_expires() {
     let setup = Setup::new();
     let aggregator = setup.aggregator("a1", ResponseMode::Good);
