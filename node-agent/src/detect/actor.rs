@@ -224,7 +224,10 @@ impl DetectActor {
             Ok(Request::TakeUsage(reply)) => {
                 drop(reply.send(self.usage.take(self.dropped.total())))
             }
-            Ok(Request::ReplaceRules(loaded)) => self.handle(ReplaceRules(loaded), ctx),
+            Ok(Request::ReplaceRules(loaded, reply)) => {
+                self.handle(ReplaceRules(loaded), ctx);
+                let _ = reply.send(());
+            }
             Err(_) => {}
         }
 
@@ -244,7 +247,11 @@ impl DetectActor {
         if self.must_notify_capture {
             self.notify_capture();
         }
+        self.report_node();
+    }
 
+    /// Gives the uplink the content of its next heartbeats.
+    fn report_node(&mut self) {
         let Some(AlertForwarder { uplink, report }) = &mut self.forwarder else {
             return;
         };
@@ -373,6 +380,7 @@ impl Handler<ReplaceRules> for DetectActor {
         self.metrics.rules_changed();
         self.usage = UsageMeter::start(self.dropped.total());
         self.notify_capture();
+        self.report_node();
     }
 }
 

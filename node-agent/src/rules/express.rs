@@ -10,7 +10,7 @@ use super::usage::Usage;
 #[derive(Debug)]
 pub(crate) enum Request {
     TakeUsage(oneshot::Sender<Usage>),
-    ReplaceRules(Box<LoadedRules>),
+    ReplaceRules(Box<LoadedRules>, oneshot::Sender<()>),
 }
 
 /// Sends requests, which are handled in their order.
@@ -32,11 +32,10 @@ impl Express {
         usage.await.ok()
     }
 
-    /// Replaces the rules. Returns false if detection has stopped.
+    /// Replaces the rules, and waits until they are active. Returns false if detection has stopped.
     pub(crate) async fn replace_rules(&self, rules: LoadedRules) -> bool {
-        self.0
-            .send(Request::ReplaceRules(Box::new(rules)))
-            .await
-            .is_ok()
+        let (sender, replaced) = oneshot::channel();
+        let request = Request::ReplaceRules(Box::new(rules), sender);
+        self.0.send(request).await.is_ok() && replaced.await.is_ok()
     }
 }

@@ -239,6 +239,12 @@ impl Reloader {
                 .map(|wanted| exceptions.replace(&wanted));
             status.exceptions = Some(exceptions.status());
         }
+
+        // The rules come first, so that no heartbeat has the new version with the previous rules.
+        let is_replaced = match rules {
+            Some(rules) => self.express.replace_rules(rules).await,
+            None => false,
+        };
         publish_bundle(status.version, failure.is_some());
         uplink.report(status);
 
@@ -246,9 +252,7 @@ impl Reloader {
             self.report_exception_changes(&changes).await;
         }
 
-        if let Some(rules) = rules
-            && self.express.replace_rules(rules).await
-        {
+        if is_replaced {
             count_reload("loaded", 1);
             self.report_load("bundle", None).await;
             // Errors are possible only after a return from a bundle to the configured files.
