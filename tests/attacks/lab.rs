@@ -548,8 +548,11 @@ fn login_of_an_intruder_is_isolated_paused_and_killed_under_the_unit() {
             &format!("pkill -u deploy -x 'sh|sleep'; {intrusion}"),
         )
         .unwrap();
+
+    // The records of the earlier actions can arrive now too. They have this origin, but no incident.
     let alert = alerts
         .iter()
+        .filter(|it| text(&it["rule"]).starts_with("Sensitive file read"))
         .find(|it| it["output_fields"]["origin.address"] == Lab::C)
         .unwrap();
     let killed = respond(&lab, alert, "sleep 902", "kill", "login");
