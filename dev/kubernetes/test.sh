@@ -37,6 +37,21 @@ expect() { wait_until 180 slowly "$@" || {
 }; }
 slowly() { sleep 1 && "$@"; }
 
+# Deletes pods that a controller creates again, and waits until the old ones are gone. The waiting of
+# kubectl itself never ends if a new pod has taken the name between two of its requests.
+replace_pods() { # replace_pods NAME...|--selector SELECTOR
+  local old
+  old=$(kubectl -n "$namespace" get pods "$@" -o custom-columns=:.metadata.uid --no-headers)
+  kubectl -n "$namespace" delete pods "$@" --wait=false
+  expect are_pods_gone "$old"
+}
+
+are_pods_gone() { # are_pods_gone UIDS_ON_LINES
+  local current
+  current=$(kubectl -n "$namespace" get pods -o custom-columns=:.metadata.uid --no-headers) &&
+    ! grep -qF "$1" <<<"$current"
+}
+
 ctl() { kubectl -n "$namespace" exec tiercel-aggregator-1 -- tiercelctl "$@"; }
 lists() { ctl "$1" list | grep -F "$2"; }
 
@@ -140,7 +155,7 @@ doctor_omits() {
 test_missing_secret() {
   step 'restart a majority of the aggregators without the Secret of a receiver'
   kubectl -n "$namespace" delete secret tiercel-receivers
-  kubectl -n "$namespace" delete pod tiercel-aggregator-{1,2}
+  replace_pods tiercel-aggregator-{1,2}
   expect kubectl -n "$namespace" wait --for condition=Ready pod/tiercel-aggregator-{1,2} --timeout 1s
   expect ctl cluster wait
   expect doctor_says slack-url
@@ -199,12 +214,12 @@ has_logged() { kubectl -n "$namespace" logs "$1" | grep "$2"; }
 test_lost_volume() {
   step 'replace the member that has bootstrapped the cluster, and restart it without its token'
   kubectl -n "$namespace" delete pvc data-tiercel-aggregator-1 --wait=false
-  kubectl -n "$namespace" delete pod tiercel-aggregator-1
+  replace_pods tiercel-aggregator-1
   expect has_logged tiercel-aggregator-1 'already has this name'
   kubectl -n "$namespace" exec tiercel-aggregator-2 -- tiercelctl cluster remove \
     tiercel-aggregator-1
   expect has_voters 3
-  kubectl -n "$namespace" delete pod tiercel-aggregator-1
+  replace_pods tiercel-aggregator-1
   expect ctl cluster wait
   expect ctl cluster transfer-leadership tiercel-aggregator-1
   alert third
@@ -239,7 +254,7 @@ test_members() {
   step 'recover from the loss of two volumes'
   ctl user add before-loss
   kubectl -n "$namespace" delete pvc data-tiercel-aggregator-{1,3} --wait=false
-  kubectl -n "$namespace" delete pod tiercel-aggregator-{1,3}
+  replace_pods tiercel-aggregator-{1,3}
   follow chart-members 'force-new-cluster'
   expect has_voters 3
   lists user before-loss

@@ -52,7 +52,7 @@ test_tutorial() {
   check_quiet
 
   step 'restart all pods'
-  kubectl -n "$namespace" delete pods --all
+  replace_pods --selector app.kubernetes.io/instance=tiercel
   # The cluster reports a missing agent or a degraded component only after a minute.
   expect ctl cluster wait
   sleep 75
