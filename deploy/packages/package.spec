@@ -25,6 +25,7 @@ Requires(post,preun,postun): systemd
 cp -a %{tiercel_root}/. %{buildroot}
 cd %{buildroot}
 find usr -type f ! -path 'usr/share/doc/*' ! -path 'usr/share/licenses/*' -printf '/%%p\n' >%{_builddir}/files
+find usr/share -maxdepth 1 -name tiercel -printf '%%%%dir /%%p\n' >>%{_builddir}/files
 
 %files -f %{_builddir}/files
 %dir /etc/tiercel
