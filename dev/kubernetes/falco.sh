@@ -163,7 +163,8 @@ END
   expect falco_shows tuned=yes alerts list --output json
   falco_shows slack receiver list
   follow falco-kubernetes 'receiver list'
-  falco_shows warning: cluster doctor | tee /dev/stderr | cut -d: -f3 | sort -u |
+  falco_shows warning: cluster doctor | tee warnings
+  cut -d: -f3 warnings | sort -u |
     diff - <(printf ' %s\n' falco.httpOutput image.pullPolicy teams)
   helm get manifest falco -n falco |
     kubectl diff --server-side --field-manager helm -f - >difference || [ $? = 1 ]

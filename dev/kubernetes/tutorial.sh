@@ -32,6 +32,7 @@ test_tutorial() {
   step 'install the chart, add the chat and a rule, and raise an alert'
   touch received.jsonl
   serve python3 "$root/dev/lab/server.py" received.jsonl /dev/null
+  local chat_server=$!
   follow kubernetes 'helm install tiercel'
   follow kubernetes 'get pods'
   follow kubernetes 'reset-password' | sed 's/#link=.*/#link=SECRET/'
@@ -58,6 +59,8 @@ test_tutorial() {
   sleep 75
   check_quiet
 
+  # A later test needs the port of the chat for Traefik.
+  kill "$chat_server"
   kubectl delete namespace shop --wait=false
   uninstall
 }
