@@ -17,6 +17,10 @@
 
 #define PAUSE_MICROSECONDS 3000
 
+// No default rule needs the opens of this file, so the BPF programs run, but write no record. With
+// a file that rules do need, such as a program, the loops would fill the ring buffer instead.
+#define FILTERED_FILE "/usr/lib/os-release"
+
 static void stay_on_this_cpu(void)
 {
 	cpu_set_t cpus;
@@ -41,7 +45,7 @@ static void start_loop(void)
 		prctl(PR_SET_PDEATHSIG, SIGKILL);
 		close(started[1]);
 		for (;;)
-			close(open("/usr/bin/true", O_RDONLY));
+			close(open(FILTERED_FILE, O_RDONLY));
 	}
 
 	close(started[1]);
