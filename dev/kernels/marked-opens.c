@@ -17,8 +17,9 @@
 
 #define PAUSE_MICROSECONDS 3000
 
-// No default rule needs the opens of this file, so the BPF programs run, but write no record. With
-// a file that rules do need, such as a program, the loops would fill the ring buffer instead.
+// The kernel filter of the default rules drops the opens of this file, so the BPF programs run, but
+// write no record. With a file that passes, such as one in /usr/bin, the loops would fill the ring
+// buffer instead.
 #define FILTERED_FILE "/usr/lib/os-release"
 
 static void stay_on_this_cpu(void)

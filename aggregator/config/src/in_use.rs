@@ -68,7 +68,7 @@ pub(crate) async fn keep_copy(config: Arc<SharedConfig>, data_dir: &Path) {
         }
         private_file::write(&path, text).inspect_err(|_| {
             // There may be no copy. The error of writing is the one to report.
-            let _ = fs::remove_file(&path);
+            drop(fs::remove_file(&path));
         })
     });
 

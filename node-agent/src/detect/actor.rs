@@ -226,7 +226,7 @@ impl DetectActor {
             }
             Ok(Request::ReplaceRules(loaded, reply)) => {
                 self.handle(ReplaceRules(loaded), ctx);
-                let _ = reply.send(());
+                reply.send(()).ok();
             }
             Err(_) => {}
         }
