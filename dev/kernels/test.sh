@@ -19,6 +19,9 @@
 #   TIERCEL_KERNEL_TESTS="files:: paths"     rust-tests runs only tests with one of these words
 #   TIERCEL_KERNEL_TIMEOUT_FACTOR            multiplies the time limit of a boot
 #
+# Run it on an idle machine. If the emulator gets little CPU time, Linux 7.0 and newer can skip all
+# programs of a hook once, which fails the checks that no event is dropped.
+#
 # Files are written only to target/kernels, which also keeps the downloads and the console logs.
 set -euo pipefail
 
