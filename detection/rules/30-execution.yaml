@@ -245,7 +245,7 @@
   condition: >
     program_started
     and (proc.is_exe_from_memfd = true or proc.script contains 'memfd:' or (proc.exepath glob '*/ld-*.so*' and (proc.args contains /fd/ or proc.args contains /dev/std or proc.cwd endswith /fd/)))
-    and not proc.exepath startswith '/memfd:runc_cloned:'
+    and not (proc.exepath startswith 'memfd:runc_cloned:' and basename(proc.pexepath) = runc and not proc.pexepath pmatch (scratch_directories))
     and not allowed_memfd_program
   output: Program run from anonymous memory | user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: CRITICAL
@@ -253,10 +253,12 @@
   twins: [Fileless execution via memfd_create]
   examples:
     fires:
-      - {evt.type: execve, proc.name: kworker, proc.exepath: '/memfd:kworker', proc.is_exe_from_memfd: true}
+      - {evt.type: execve, proc.name: kworker, proc.exepath: 'memfd:kworker', proc.is_exe_from_memfd: true}
+      - {evt.type: execve, proc.exepath: 'memfd:runc_cloned:/proc/self/exe', proc.is_exe_from_memfd: true, proc.pexepath: /usr/bin/bash}
+      - {evt.type: execve, proc.exepath: 'memfd:runc_cloned:/proc/self/exe', proc.is_exe_from_memfd: true, proc.pexepath: /tmp/runc}
       - {evt.type: execve, proc.exepath: /usr/lib/x86_64-linux-gnu/ld-linux-x86-64.so.2, proc.args: /proc/self/fd/3}
     quiet:
-      - {evt.type: execve, proc.name: '6', proc.exepath: '/memfd:runc_cloned:/proc/self/exe', proc.is_exe_from_memfd: true}
+      - {evt.type: execve, proc.name: '6', proc.exepath: 'memfd:runc_cloned:/proc/self/exe', proc.is_exe_from_memfd: true, proc.pexepath: /usr/sbin/runc}
       - {evt.type: execve, proc.name: cat, proc.exepath: /usr/bin/cat, proc.is_exe_from_memfd: false}
 
 - macro: allowed_deleted_program
