@@ -363,7 +363,10 @@ fn existing_ca_is_taken_over() {
             "trust domain",
         ),
         (
-            "openssl genrsa -out ca.key 2048; openssl req -new -key ca.key -subj /C=DE/O=Lab/CN=lab |
+            // Since OpenSSL 3.2, version 1 needs an option that older releases do not know.
+            "openssl genrsa -out ca.key 2048
+            openssl req -x509v1 -config /dev/null -key ca.key -subj /C=DE/O=Lab/CN=lab -out ca.crt ||
+                openssl req -new -key ca.key -subj /C=DE/O=Lab/CN=lab |
                 openssl x509 -req -signkey ca.key -out ca.crt",
             "--trust-domain lab",
             "it has X.509 version 1",

@@ -118,7 +118,7 @@ async fn repeated_alerts_are_produced_once_with_server() {
     assert_eq!(stored(port).await.len(), 1);
 }
 
-/// The mock cluster has no TLS, so `ncat` adds it.
+/// The mock cluster has no TLS, so `socat` adds it.
 #[tokio::test]
 async fn connections_to_all_brokers_use_tls_with_server() {
     let directory = tempfile::tempdir().unwrap();
@@ -128,15 +128,11 @@ async fn connections_to_all_brokers_use_tls_with_server() {
         return;
     };
     let directory = directory.path().display();
-    let options = format!(
-        "--ssl --ssl-cert {directory}/server.crt --ssl-key {directory}/server.key --listen 127.0.0.1 {tls_port} --keep-open"
+    let listen = format!(
+        "OPENSSL-LISTEN:{tls_port},bind=127.0.0.1,reuseaddr,fork,verify=0,cert={directory}/server.crt,key={directory}/server.key"
     );
-    let relay = ["--sh-exec".to_owned(), format!("ncat 127.0.0.1 {port}")];
-    let Some(_relay) = Server::start(
-        "ncat",
-        options.split(' ').map(str::to_owned).chain(relay),
-        tls_port,
-    ) else {
+    let addresses = [listen, format!("TCP:127.0.0.1:{port}")];
+    let Some(_relay) = Server::start("socat", addresses, tls_port) else {
         return;
     };
     let options =
