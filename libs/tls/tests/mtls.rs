@@ -335,7 +335,11 @@ async fn certificate_without_extensions_is_named_in_words() {
     let pki = Pki::new("tiercel");
     let mut files = pki.issue(Role::Agent, "web-1", Validity::days(SystemTime::now(), 1));
     files.certificate = pki.dir.path().join("v1.pem");
-    let command = "openssl req -new -key agent-web-1.key -subj /CN=web-1 |
+
+    // Since OpenSSL 3.2, version 1 needs an option that older releases do not know.
+    let command = "openssl req -x509v1 -config /dev/null -key agent-web-1.key -subj /CN=web-1 \
+            -CA ca.pem -CAkey ca.key -out v1.pem ||
+        openssl req -new -key agent-web-1.key -subj /CN=web-1 |
         openssl x509 -req -CA ca.pem -CAkey ca.key -set_serial 1 -out v1.pem";
     let status = std::process::Command::new("sh")
         .args(["-c", command])
@@ -690,7 +694,8 @@ fn certificates_that_peers_reject_are_explained() {
             "expected a certificate, found EC PARAMETERS",
         ),
         (
-            "issue; openssl x509 -req -in csr.pem -signkey key.pem -out cert.pem",
+            "issue; openssl req -x509v1 -config /dev/null -key key.pem -subj /CN=one -out cert.pem ||
+                openssl x509 -req -in csr.pem -signkey key.pem -out cert.pem",
             "X.509 version 1",
         ),
         (
