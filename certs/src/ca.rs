@@ -261,8 +261,11 @@ fn params_of(certificate: &X509Certificate<'_>) -> Option<CertificateParams> {
             None
         }
     });
-    params.key_identifier_method =
-        key_id.map_or(params.key_identifier_method, KeyIdMethod::PreSpecified);
+    match key_id {
+        Some(key_id) => params.key_identifier_method = KeyIdMethod::PreSpecified(key_id),
+        // OpenSSL 3.2 and newer refer to a CA without a key ID by its serial number.
+        None => params.serial_number = Some(certificate.raw_serial().to_vec().into()),
+    }
     Some(params)
 }
 
