@@ -249,7 +249,8 @@ fn reason_to_replace(
     }
 }
 
-/// Returns name and key ID of a CA certificate, which the certificates that it issues refer to.
+/// Returns what issued certificates name their CA by: its name, and its key ID or else its serial
+/// number.
 fn params_of(certificate: &X509Certificate<'_>) -> Option<CertificateParams> {
     let mut params = CertificateParams::default();
     params.distinguished_name = copy_name(certificate.subject())?;
