@@ -1,5 +1,6 @@
 //! The API over real TLS, as operators, scripts and browsers use it.
 
+mod bundles;
 mod day;
 mod incidents;
 mod messages;

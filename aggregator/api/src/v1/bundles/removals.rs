@@ -58,11 +58,8 @@ impl Removals {
                     continue;
                 };
 
-                // The cluster learns that an agent has left a bundle some seconds before it learns
-                // the agent's new rules. The rules of that bundle are no loss.
                 for (name, file) in &lacking {
-                    if !file.starts_with(BUNDLE_DIRECTORY) || active_bundles.has(api, &agent, name)
-                    {
+                    if active_bundles.still_runs(api, &agent, name, file) {
                         found.rules.insert((*name).to_owned());
                         found.agents.insert(agent.clone());
                     }
@@ -103,13 +100,16 @@ impl Removals {
 struct ActiveBundles(BTreeMap<u64, Option<BTreeSet<String>>>);
 
 impl ActiveBundles {
-    /// Returns whether the bundle that an agent uses now has a rule, or may have it.
-    fn has(&mut self, api: &Api, agent: &str, rule: &str) -> bool {
+    /// Returns whether an agent may still run a rule that it has described as a part of `file`.
+    ///
+    /// The cluster learns that an agent has taken or left a bundle some seconds before it learns the
+    /// agent's new rules. The rules that this change has replaced are no loss.
+    fn still_runs(&mut self, api: &Api, agent: &str, rule: &str, file: &str) -> bool {
         let mut version = 0;
         api.view
             .read(&mut |state| version = state.rule_bundles().report_of(agent).active);
         if version == 0 {
-            return false;
+            return !file.starts_with(BUNDLE_DIRECTORY);
         }
 
         let names = self.0.entry(version).or_insert_with(|| {
