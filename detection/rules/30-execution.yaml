@@ -235,6 +235,12 @@
 - macro: allowed_memfd_program
   condition: (never_true)
 
+# runc 1.1 starts a copy of itself from memory. Any program can give its copy that name, so the parent must be an installed runc.
+- macro: is_copy_of_runc
+  condition: >
+    (proc.exepath startswith 'memfd:runc_cloned:' and basename(proc.pexepath) = runc
+     and proc.pexepath pmatch (system_program_directories, host_program_directories, /home/kubernetes/bin))
+
 - rule: Program run from anonymous memory
   desc: >
     The executable or script was created with memfd_create and has never been stored in a file system, or the dynamic loader was
@@ -245,7 +251,7 @@
   condition: >
     program_started
     and (proc.is_exe_from_memfd = true or proc.script contains 'memfd:' or (proc.exepath glob '*/ld-*.so*' and (proc.args contains /fd/ or proc.args contains /dev/std or proc.cwd endswith /fd/)))
-    and not (proc.exepath startswith 'memfd:runc_cloned:' and basename(proc.pexepath) = runc and not proc.pexepath pmatch (scratch_directories))
+    and not is_copy_of_runc
     and not allowed_memfd_program
   output: Program run from anonymous memory | user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: CRITICAL
@@ -256,6 +262,7 @@
       - {evt.type: execve, proc.name: kworker, proc.exepath: 'memfd:kworker', proc.is_exe_from_memfd: true}
       - {evt.type: execve, proc.exepath: 'memfd:runc_cloned:/proc/self/exe', proc.is_exe_from_memfd: true, proc.pexepath: /usr/bin/bash}
       - {evt.type: execve, proc.exepath: 'memfd:runc_cloned:/proc/self/exe', proc.is_exe_from_memfd: true, proc.pexepath: /tmp/runc}
+      - {evt.type: execve, proc.exepath: 'memfd:runc_cloned:/proc/self/exe', proc.is_exe_from_memfd: true, proc.pexepath: /home/ann/runc}
       - {evt.type: execve, proc.exepath: /usr/lib/x86_64-linux-gnu/ld-linux-x86-64.so.2, proc.args: /proc/self/fd/3}
     quiet:
       - {evt.type: execve, proc.name: '6', proc.exepath: 'memfd:runc_cloned:/proc/self/exe', proc.is_exe_from_memfd: true, proc.pexepath: /usr/sbin/runc}
