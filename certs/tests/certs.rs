@@ -412,6 +412,18 @@ fn existing_ca_is_taken_over() {
             openssl x509 -req -in old.csr -CA ca.crt -CAkey ca.key -set_serial 7 -out old.crt
             openssl verify -CAfile pki/ca.pem old.crt pki/aggregator-one.pem",
         );
+
+        // Only OpenSSL 3.2 and newer would notice above that the serial number of a CA without a
+        // key ID has changed.
+        let describe = |file: &str, option: &str| {
+            shell(&format!("openssl x509 -noout -in {file} {option}"))
+        };
+        if !describe("ca.crt", "-text").contains("Subject Key Identifier") {
+            assert_eq!(
+                describe("pki/ca.pem", "-serial"),
+                describe("ca.crt", "-serial")
+            );
+        }
     }
 }
 
