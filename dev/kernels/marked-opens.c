@@ -17,11 +17,6 @@
 
 #define PAUSE_MICROSECONDS 3000
 
-// The kernel filter of the default rules drops the opens of this file, so the BPF programs run, but
-// write no record. With a file that passes, such as one in /usr/bin, the loops would fill the ring
-// buffer instead.
-#define FILTERED_FILE "/usr/lib/os-release"
-
 static void stay_on_this_cpu(void)
 {
 	cpu_set_t cpus;
@@ -46,7 +41,7 @@ static void start_loop(void)
 		prctl(PR_SET_PDEATHSIG, SIGKILL);
 		close(started[1]);
 		for (;;)
-			close(open(FILTERED_FILE, O_RDONLY));
+			close(open("/usr/bin/true", O_RDONLY));
 	}
 
 	close(started[1]);

@@ -11,7 +11,7 @@ const COMMON: &[u8] = b"/usr/lib/x86_64-linux-gnu/libc.so.6/libstdc++.so/usr/sha
     /usr/local/bin/python3/site-packages/__init__.py/etc/ld.so.cache/etc/nsswitch.conf/etc/passwd/etc/group/etc/hosts\
     /proc/self/stat/proc/meminfo/sys/devices/system/cpu/sys/fs/cgroup/dev/null/dev/tty/var/lib/dpkg/info/var/cache/\
     /home/user/src/main/target/debug/deps/include/linux/node_modules/index.js/package.json/tmp/run/systemd/log/\
-    /app/config.yaml/private/archive/";
+    /app/config.yaml/private/archive/usr/bin/";
 
 /// How often each byte occurs in [`COMMON`]. Of two equally rare trigrams, the one with the rarer
 /// bytes is chosen.
@@ -126,6 +126,15 @@ mod tests {
                 "{}",
                 three.escape_ascii()
             );
+        }
+    }
+
+    /// A built-in rule watches reads of `/bin/sh`. Two trigrams of `/bin/` would let the reads of all
+    /// programs pass.
+    #[test]
+    fn short_name_of_a_program_is_among_its_trigrams() {
+        for path in [&b"/bin/sh"[..], b"/usr/bin/sh"] {
+            assert!(rarest(path).unwrap().contains(b"/sh"));
         }
     }
 
