@@ -51,8 +51,8 @@ impl OwnRenewal {
         self.ca.error()
     }
 
-    /// Renews the certificate if it expires soon, or if the key belongs to another CA than its issuer.
-    /// `cluster` has the time.
+    /// Renews the certificate of this node if it expires soon, or if it was issued by another CA
+    /// than the one in `tls.ca_key_file`. `cluster` provides the current time.
     fn renew_if_due(&self, cluster: &Cluster, credentials: &Credentials) -> anyhow::Result<()> {
         if let Some(error) = self.error() {
             anyhow::bail!("failed to load `tls.ca_key_file`: {error}");
@@ -67,7 +67,8 @@ impl OwnRenewal {
             return Ok(());
         }
 
-        // The start of the validity never moves forwards, because both times may be wrong.
+        // The new certificate is valid at least as early as the previous one, because both the
+        // cluster's time and the wall time may be wrong.
         let mut validity =
             Validity::days_by_both(cluster.now().into(), wall_time, CERTIFICATE_DAYS);
         let previous = tiercel_certs::inspect(&self.files.certificate)?;

@@ -31,7 +31,8 @@ const ANSWERS_BYTES_MAX: usize = 6 << 20;
 /// Limit for an error of an agent.
 const ERROR_BYTES_MAX: usize = 200;
 
-/// How much longer than the agents another member may take.
+/// The time that another member gets for passing on the answers of its agents, in addition to the
+/// timeout of those agents.
 const MEMBER_GRACE: Duration = Duration::from_secs(1);
 
 type Stream = mpsc::Sender<Result<v1::ForwardResponse, Status>>;

@@ -249,8 +249,8 @@ fn reason_to_replace(
     }
 }
 
-/// Returns what issued certificates name their CA by: its name, and its key ID or else its serial
-/// number.
+/// Returns the values of a CA's certificate by which issued certificates refer to the CA: its
+/// subject name, and its key ID or else its serial number.
 fn params_of(certificate: &X509Certificate<'_>) -> Option<CertificateParams> {
     let mut params = CertificateParams::default();
     params.distinguished_name = copy_name(certificate.subject())?;

@@ -33,7 +33,7 @@ pub fn renew(
     Ok(files)
 }
 
-/// Like [`renew`], for a key with any name.
+/// Like [`renew`], but `files` names the key file, which need not be next to the certificate.
 pub fn renew_files(
     ca: &Ca,
     files: &KeyPairFiles,

@@ -43,7 +43,7 @@ pub fn split_token(token: &str) -> (&str, Option<String>) {
     (secret, Some(text))
 }
 
-/// Returns the PEM form of a certificate in Base64.
+/// Converts a certificate from plain Base64 to PEM.
 pub(crate) fn to_pem(certificate: &str) -> String {
     let mut text = "-----BEGIN CERTIFICATE-----\n".to_owned();
     for line in certificate.as_bytes().chunks(PEM_LINE_CHARS) {

@@ -413,8 +413,8 @@ fn existing_ca_is_taken_over() {
             openssl verify -CAfile pki/ca.pem old.crt pki/aggregator-one.pem",
         );
 
-        // Only OpenSSL 3.2 and newer would notice above that the serial number of a CA without a
-        // key ID has changed.
+        // A CA without a key ID must keep its serial number. The `openssl verify` above notices a
+        // changed number only since OpenSSL 3.2, so compare the numbers directly.
         let describe = |file: &str, option: &str| {
             shell(&format!("openssl x509 -noout -in {file} {option}"))
         };

@@ -75,8 +75,9 @@ impl Indicator<'_> {
 impl IndicatorListBuilder {
     /// Adds the indicator in a line of a file, unless the line is empty or a comment.
     ///
-    /// The indicator is the first word, so the output of `sha256sum` is a list. In the format of
-    /// `/etc/hosts`, in which many feeds come, the indicators are the words after an address such as `0.0.0.0`.
+    /// The indicator is the first word of the line, so the output of `sha256sum` can be used as a
+    /// list. Many feeds come in the format of `/etc/hosts`. There, the indicators are the words
+    /// after an address such as `0.0.0.0`.
     ///
     /// # Errors
     /// If the line has something else.
@@ -132,7 +133,8 @@ impl IndicatorListBuilder {
     }
 }
 
-/// Returns whether a line of `/etc/hosts` with this address can only be about its names.
+/// Returns whether an address is only a placeholder, such as `0.0.0.0` or `127.0.0.1`. In a line of
+/// `/etc/hosts` with such an address, the indicators are the names and not the address.
 fn is_placeholder(address: IpAddr) -> bool {
     let is_special = match address {
         IpAddr::V4(ipv4) => ipv4.is_broadcast(),
@@ -169,8 +171,9 @@ fn parse(word: &str) -> Result<Indicator<'_>, InvalidIndicator> {
     }
 }
 
-/// Returns whether a text has at least two labels. A single word is more often the heading of a
-/// column than a top-level domain, and a number at the end is a mistyped address.
+/// Returns whether a text is a domain with at least two labels, the last of which begins with a
+/// letter. A single word is more often the heading of a column than a top-level domain, and a text
+/// that ends with a number is probably a mistyped IP address.
 fn is_domain(text: &str) -> bool {
     let is_label = |label: &str| {
         let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_');

@@ -129,7 +129,8 @@ impl PublicKey {
         Bytes::copy_from_slice(&self.0)
     }
 
-    /// Returns whether a signature is that of this key for this purpose and content.
+    /// Returns whether `signature` was made for this purpose and content with the private key that
+    /// belongs to this public key.
     pub(crate) fn has_signed(&self, purpose: &[u8], content: &[u8], signature: &[u8]) -> bool {
         let message = [purpose, content].concat();
         UnparsedPublicKey::new(&ED25519, self.0)

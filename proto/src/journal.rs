@@ -15,7 +15,7 @@ use crate::v1::{Activity, JournalEntry, OriginFields};
 /// Limit for the entries of one [`Activity`], encoded.
 pub const ACTIVITY_BYTES_MAX: usize = 32 << 10;
 
-/// Limit for the number of these entries.
+/// Limit for the number of entries in one `Activity`.
 pub const ACTIVITY_ENTRIES_MAX: usize = 400;
 
 /// Limit for each text of an entry, so that any entry fits into an activity.
@@ -30,7 +30,8 @@ pub const ANSWER_BYTES_MAX: usize = RESPONSE_BYTES_MAX - 64;
 /// The output field in which the history keeps the entries of an activity; see [`pack`].
 pub const ENTRIES_FIELD: &str = "activity.entries";
 
-/// The directories of programs that packages install. Each login runs the scripts in `update-motd.d`.
+/// The directories in which packages install programs. `update-motd.d` is included because each
+/// login runs the scripts in it.
 const SYSTEM_DIRECTORIES: [&str; 10] = [
     "/bin/",
     "/etc/update-motd.d/",
@@ -124,7 +125,8 @@ impl JournalEntry {
     }
 }
 
-/// Returns entries as a text, which is what the fields of the history hold: compressed, in Base64.
+/// Compresses entries and encodes them in Base64, so that the history can keep them as the text of
+/// an output field.
 pub fn pack(entries: Vec<JournalEntry>) -> String {
     let activity = Activity {
         entries,
@@ -159,8 +161,9 @@ pub fn is_sha256(text: &str) -> bool {
     text.len() == 64 && text.bytes().all(|byte| byte.is_ascii_hexdigit())
 }
 
-/// Returns whether a program is where packages install theirs. Root can put any file there, so this
-/// only decides what is shown first.
+/// Returns whether a program is in a directory in which packages install programs. The hash of such
+/// a program is unlikely to identify an intrusion. Root can put any file there, so the result is
+/// only a hint, and does not prove that the program is harmless.
 pub fn is_system_program(path: &str) -> bool {
     SYSTEM_DIRECTORIES
         .iter()

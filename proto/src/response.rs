@@ -137,7 +137,8 @@ pub struct Record {
     pub author: String,
     pub note: String,
     pub incident: String,
-    /// How many like decisions the record stands for.
+    /// The number of decisions that the record stands for. The agent combines repetitions of a
+    /// decision into one record.
     pub count: u64,
 }
 

@@ -172,7 +172,8 @@ fn new_rule_needs_an_attack_with_a_real_program() {
     assert_eq!(without_a_step, BTreeSet::from(RULES_WITHOUT_A_STEP));
 }
 
-/// Alerts are assigned to the first step with a name, so a second one would not be tested.
+/// The alerts of a step are looked up by its name. If two steps had the same name, both would get
+/// the alerts of the first, and the second would not be tested.
 #[test]
 fn steps_of_a_suite_have_different_names() {
     for suite in Suite::value_variants() {

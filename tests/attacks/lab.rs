@@ -98,7 +98,8 @@ fn login_cannot_pass_as_another_origin() {
         alerts
     };
 
-    // The intruder runs the command of the nightly backup. A pipe to `cat` waits for daemons too.
+    // The intruder runs the command of the nightly backup in several disguises, none of which may
+    // change the origin. The pipe to `cat` makes the login wait for the detached process.
     let backup = format!("sudo {BACKUP}");
     for disguise in [
         format!(
@@ -122,7 +123,8 @@ fn login_cannot_pass_as_another_origin() {
     check_origins(&in_container, &[&intruder]);
     assert_eq!(in_container[0]["output_fields"]["container.id"], id[..12]);
 
-    // These programs run the command for the intruder, and say so.
+    // `systemd --user` and `screen` run the command on behalf of the intruder. The origin is still
+    // the intruder's login, and also names the program.
     let unit = format!("systemd-run --user --wait --unit=password-report {backup}");
     check_origins(
         &backups_of(&unit),
@@ -131,7 +133,7 @@ fn login_cannot_pass_as_another_origin() {
     let screen = format!("screen -D -m {backup}");
     check_origins(&backups_of(&screen), &[format!("{intruder} | screen")]);
 
-    // `at` runs the command later, and has no address.
+    // `at` runs the command later, so the origin has the user but not the address of the login.
     let later = format!("echo '{backup}; touch done' | at now; until rm done; do sleep 0.2; done");
     let origin = origin_of(&backups_of(&later)[0]);
     assert!(origin.starts_with("db-1 | login | alice | atd"), "{origin}");
@@ -409,7 +411,8 @@ fn long_intrusion_is_complete_after_its_agent_and_its_journal_are_gone() {
         ]
     );
 
-    // The banner of the login is no indicator, and the address of the login is found.
+    // The scripts that print the banner at a login must not be among the notable indicators. A
+    // search for the address from which the intruder logged in must find the host.
     let notable = items(&activity["indicators"])
         .iter()
         .filter(|it| it["routine"] == false);
@@ -421,7 +424,8 @@ fn long_intrusion_is_complete_after_its_agent_and_its_journal_are_gone() {
     let found = lab.post("/api/v1/activity/search", &address).unwrap();
     assert_eq!(found["matches"][0]["hostname"], "app-1", "{found}");
 
-    // A program that has exited is found by its path, which the unit of the agent must permit.
+    // `uname` exits at once, so the agent must find the file by its path in order to hash it. The
+    // restrictions in the agent's systemd unit must permit that.
     assert!(
         activity["indicators"]
             .to_string()
@@ -491,7 +495,8 @@ fn login_of_an_intruder_is_isolated_paused_and_killed_under_the_unit() {
     };
     let on_host = |script: &str| lab.run(&["on", "web-1", "sh", "-c", script]).unwrap();
 
-    // Both have a daemon. That of the intruder adds a line to a file for each download that succeeds.
+    // Alice and the intruder each start a daemon. The intruder's daemon adds a line to `/tmp/runs`
+    // in each round, and a line to `/tmp/reaches` for each download that succeeds.
     lab.log_in(
         "A",
         "alice@web-1",
@@ -505,7 +510,8 @@ fn login_of_an_intruder_is_isolated_paused_and_killed_under_the_unit() {
         done' >/dev/null 2>&1";
     let alerts = lab.log_in("C", "deploy@web-1", intrusion).unwrap();
 
-    // The intruder also stays logged in. The server of that session is moved into its cgroup by logind.
+    // The intruder also keeps a second session open. logind moves the sshd process of that session
+    // into the session's cgroup.
     let stay = format!(
         "{} login C deploy@web-1 sleep 100 >/dev/null 2>&1 &",
         Lab::script().display()
@@ -530,7 +536,8 @@ fn login_of_an_intruder_is_isolated_paused_and_killed_under_the_unit() {
     );
     assert!(grows("/tmp/reaches"));
 
-    // The unit kills agent and responder at once, and starts them again.
+    // systemd kills the agent and the responder at the same time, and restarts them. That must end
+    // both the isolation and the pause.
     act("isolate");
     act("pause");
     assert!(!grows("/tmp/runs"));
@@ -540,7 +547,8 @@ fn login_of_an_intruder_is_isolated_paused_and_killed_under_the_unit() {
     })
     .unwrap();
 
-    // The new agent learns the origin of a login from its next connection.
+    // The intruder logs in again and repeats the intrusion, so that the restarted agent sees the
+    // origin of the login.
     let alerts = lab
         .log_in(
             "C",
@@ -549,7 +557,8 @@ fn login_of_an_intruder_is_isolated_paused_and_killed_under_the_unit() {
         )
         .unwrap();
 
-    // The records of the earlier actions can arrive now too. They have this origin, but no incident.
+    // The alerts that record the earlier response actions can arrive now too. They have the
+    // intruder's origin but no incident, so select the alert by its rule.
     let alert = alerts
         .iter()
         .filter(|it| text(&it["rule"]).starts_with("Sensitive file read"))

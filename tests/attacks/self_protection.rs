@@ -57,8 +57,8 @@ impl Setup {
         Self::with_config(test, |_| ())
     }
 
-    /// Starts an agent whose rules alone decide whether it captures system calls. A journal always
-    /// needs some.
+    /// Starts an agent without a journal, so that its rules alone decide whether it captures system
+    /// calls. With a journal, the agent always captures some system calls.
     fn without_journal(test: &str) -> Option<Self> {
         Self::with_config(test, |config| {
             config["journal"] = json!({ "enabled": false })

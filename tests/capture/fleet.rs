@@ -130,7 +130,7 @@ impl Fleet {
     }
 }
 
-/// Returns the texts under a key of the items of a list.
+/// Returns the value of `key` in each object of a JSON array. The values must be strings.
 pub(crate) fn column<'a>(list: &'a Value, key: &str) -> Vec<&'a str> {
     let items = list.as_array().unwrap().iter();
     items.map(|item| item[key].as_str().unwrap()).collect()

@@ -28,8 +28,9 @@ cd "${0%/*}/steps"; : > step-first; nest 12
 (setsid bash -c 'sleep 0.5; : > step-daemon' &)
 "#;
 
-/// Three logins from two addresses, in namespaces of their own. The server does not use PAM, so the
-/// kernel lets the session choose its login user, and the forced command claims to be root.
+/// Starts an SSH server, and logs in three times from two addresses. The script runs in namespaces
+/// of its own. The server does not use PAM, so the kernel lets a session choose its login user. The
+/// forced command uses that to claim that the login user is root.
 const LOGINS: &str = r#"set -e
 cd "$1"; chmod 755 .; mkdir -m 777 steps; ip link set lo up
 printf 'root:x:0:0::/:/bin/sh\nsshd:x:54320:54320::/:/bin/false\ncarol:*:54321:54321::/:/bin/sh\n' > passwd

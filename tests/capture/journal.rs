@@ -27,7 +27,8 @@ impl Fleet {
                 .ok()
         };
 
-        // An alert names its command before the journal does, but not the program.
+        // A command from an alert is listed before its journal entry has arrived. Only the journal
+        // entry adds `program`.
         let is_wanted = |it: &Value| it["command"] == command && it["program"] != "";
         let has_command = || {
             details().filter(|it| {
@@ -96,8 +97,8 @@ fn incident_keeps_all_commands_without_its_node_and_with_a_new_member() {
     fs::write(fleet.scratch.join("program"), program).unwrap();
     fleet.run(&database, "install program renamed; ./renamed 0.2");
 
-    // The intruder's first warning is the twentieth command. The implant has a connection, and ends
-    // by itself if the test fails.
+    // The twentieth command, `true alarm`, is the first that raises a warning. The implant has an
+    // open connection, and exits after 300 seconds in case the test fails to kill it.
     let quiet = |numbers: std::ops::Range<u32>| numbers.map(|number| format!("sleep 0.0{number}"));
     let mut expected = Vec::from_iter(quiet(10..24));
     expected.extend(
@@ -137,7 +138,8 @@ fn incident_keeps_all_commands_without_its_node_and_with_a_new_member() {
         json!([format!("127.0.0.1:{port}")])
     );
 
-    // The script belongs to the origin of this test, which is older than the agent.
+    // The script has the same origin as this test, which began before the agent. So the activity
+    // may have gaps, but only for the time when the agent was not running.
     let gaps = details["activity"]["gaps"].as_array().unwrap();
     assert!(
         gaps.iter()
@@ -153,7 +155,8 @@ fn incident_keeps_all_commands_without_its_node_and_with_a_new_member() {
         [path(".ssh/authorized_keys"), path(".ssh/id_rsa")]
     );
 
-    // What do I look for, and where else is it? The other host has sent nothing by itself.
+    // The hash of the implant is an indicator, and a search for it finds the renamed copy on
+    // `database`. That host has no incident, so it has sent no journal entries by itself.
     let mut indicators = details["activity"]["indicators"].as_array().unwrap().iter();
     let hash = indicators
         .find(|it| it["source"] == path("implant"))
@@ -187,13 +190,14 @@ fn incident_keeps_all_commands_without_its_node_and_with_a_new_member() {
     fleet.search(PASSWORD, "not found; 2 of 2");
     assert!(!details.to_string().contains(PASSWORD));
 
-    // Once the other host has an incident too, the file relates the two.
+    // Once `database` has an incident too, the two incidents are related, because both have run a
+    // file with the same hash.
     fleet.run(&database, "/bin/true alarm");
     fleet.wait_for_command(0, &fleet.incident_of("database"), "renamed 0.2");
     let related = &fleet.wait_for_command(0, &id, "implant 300")["related"];
     assert_eq!(column(related, "relation"), ["same_indicator"]);
 
-    // Is it still running?
+    // The implant is listed as the only process of the incident that is still running.
     let processes = format!("/api/v1/incidents/{id}/processes");
     let running = fleet.cluster.get(0, &processes).unwrap();
     assert_eq!(column(&running["processes"], "command"), ["implant 300"]);
@@ -228,7 +232,8 @@ fn incident_keeps_all_commands_without_its_node_and_with_a_new_member() {
         1
     );
 
-    // Root removes the agent with its journal. The page then says what it cannot know.
+    // An intruder with root kills the agent of `web` and deletes its journal. The list of processes
+    // and the search must then say that a host is missing.
     web.agent.kill().unwrap();
     fs::remove_dir_all(fleet.scratch.join("web/spool")).unwrap();
     let running = fleet.cluster.get(0, &processes).unwrap();

@@ -15,7 +15,8 @@ const LIMIT: Duration = Duration::from_secs(60);
 
 const PASSWORD: &str = "planted-7Hq2";
 
-/// The condition shows that a rule sees the original text.
+/// The condition matches a part of the password, so an alert proves that rules see the command line
+/// before it is redacted.
 const RULES: &str = "
 - rule: Upload
   desc: d

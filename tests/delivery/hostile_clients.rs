@@ -356,7 +356,8 @@ impl<'a> Victim<'a> {
             self.withstand(&name, target.send_on(MANY, headers.as_bytes()));
         }
 
-        // Small bodies occupy the most connections, and large ones the most on each connection.
+        // Send bodies that lack their last byte. Small bodies let the attacker occupy the most
+        // connections, and large bodies occupy the most memory per connection.
         for (connections, bytes) in [(1500, 40 << 10), ((400 << 20) / body_bytes, body_bytes)] {
             let mut request = request_with_body(post_path, "", &vec![b' '; bytes]);
             request.pop();
@@ -392,8 +393,9 @@ impl<'a> Victim<'a> {
     }
 }
 
-/// Checks that an honest client of gRPC is served within [`SERVICE_LIMIT`]. One attempt gives up
-/// earlier, and must wait behind all connections that the listener has not accepted yet.
+/// Checks that an honest client of gRPC is served within [`SERVICE_LIMIT`]. The client retries
+/// after a timeout: an attempt must wait behind all connections that the listener has not accepted
+/// yet, and its own time limit is shorter.
 async fn check_grpc_connection(client: &ClientTls, address: &str) {
     let connecting = async {
         while let Err(error) = client.connect(address, Some("localhost")).await {
@@ -482,9 +484,9 @@ impl Aggregator {
         self.runtime
             .block_on(proxied.check_post("/api/v1/session", &login));
 
-        // The login above has the address of the attacker, as behind a proxy. With TLS it needs an
-        // address of its own, because a new connection does not replace recent handshakes from the
-        // same address.
+        // The login above comes from the same address as the attacks, as it would behind a proxy.
+        // The login over TLS needs another address, because a new connection does not displace
+        // recent TLS handshakes from its own address.
         let api = Target {
             source: Ipv4Addr::new(127, 0, 0, 2),
             ..Target::with_tls(self.cluster.api_addresses()[0], &self.anonymous, "http/1.1")

@@ -290,7 +290,8 @@ fn push_removes_rules_only_when_told_to() {
         .unwrap();
     };
 
-    // The agent has the rule `Local` in its configuration. A dry run fails as the push would.
+    // The agent has the rule `Local` in its configuration. Pushing a bundle that lacks this rule
+    // must fail, also as a dry run.
     wait_for_rule("Local");
     let push = "tiercelctl rules push --trial 0s";
     fleet.run("rule First > a.yaml");
@@ -302,7 +303,8 @@ fn push_removes_rules_only_when_told_to() {
     }
     fleet.check(&format!("{push} local.yaml a.yaml"), "pushed version 1");
 
-    // The rules of a bundle are protected in the same way.
+    // A push must also fail if it would remove rules of the previous bundle, unless it has
+    // `--remove-rules`.
     wait_for_rule("First");
     fleet.run("rule Second > a.yaml");
     fleet.check(&format!("! {push} a.yaml"), "rules: First, Local");
@@ -375,7 +377,8 @@ fn signed_exception_is_a_layer_over_the_rules_of_its_hosts() {
         .unwrap();
     let id = proposed["id"].as_str().unwrap();
 
-    // Nothing is signed unseen. With another key, the exception is not in force, and the agent says why.
+    // `sign` signs only accepted exceptions, and only after a confirmation. An exception that is
+    // signed with an untrusted key is not in force, and the agent says why.
     fleet.check("tiercelctl rules exceptions sign", "no accepted exception");
     fleet.run(&format!(
         "tiercelctl rules exceptions accept {id}; tiercelctl rules keygen other.key

@@ -295,8 +295,9 @@ fn fault_of_each_component_is_shown_until_its_repair() {
             .collect::<Vec<_>>(),
     );
 
-    // Now the server rejects only the rule Poison. It accepts the minimal notification, so the whole
-    // one is given up at once. The receiver is only degraded, and the reason names the command that
+    // Now the server rejects only notifications about the rule Poison. It accepts the minimal
+    // notification that the cluster then sends as a substitute, so the full notification fails
+    // without further retries. The receiver is only degraded, and the reason names the command that
     // resends the notification.
     server.lock().unwrap().rejects_poison = true;
     ["Poison", "D", "E"].into_iter().for_each(post);

@@ -67,7 +67,8 @@ pub(crate) async fn keep_copy(config: Arc<SharedConfig>, data_dir: &Path) {
             return Ok(());
         }
         private_file::write(&path, text).inspect_err(|_| {
-            // There may be no copy. The error of writing is the one to report.
+            // A failure to remove the outdated copy is ignored, because there may be no such copy.
+            // The error of the write is reported instead.
             drop(fs::remove_file(&path));
         })
     });

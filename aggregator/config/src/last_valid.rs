@@ -1,5 +1,6 @@
-//! Lets a node start with an invalid configuration file, which a running node survives too.
-//! Otherwise one mistake would go unnoticed until the members restart, and then cost the quorum.
+//! Lets a node start in spite of an invalid configuration file. A running node keeps working when
+//! its file becomes invalid, so a mistake can go unnoticed. If the members then failed to restart,
+//! that one mistake would cost the quorum.
 //!
 //! The node keeps a copy of its last valid file in `data_dir`. A node without that copy has never
 //! run, and refuses an invalid file.
@@ -27,9 +28,9 @@ struct Location {
 }
 
 impl Config {
-    /// Like [`Self::load`], but a node that has run before gets a configuration in spite of errors,
-    /// with [`Self::file_errors`]. It is that of the last valid file. If the only errors are about
-    /// unreadable files, the node's own sections are taken from the present file.
+    /// Like [`Self::load`], but if the file has errors and the node has run before, returns the
+    /// configuration of the last valid file, with the errors in [`Self::file_errors`]. If the only
+    /// errors are about unreadable files, the node's own sections are taken from the present file.
     pub fn load_for_start(path: &Path) -> anyhow::Result<Self> {
         let text = fs::read_to_string(path)
             .with_context(|| format!("failed to read configuration {}", path.display()))?;
@@ -57,8 +58,9 @@ fn combine_with_copy(path: &Path, text: &str, errors: &[String]) -> Option<Confi
         SharedConfig::absent()
     };
 
-    // Any other error can hide a section, such as one that is indented wrongly. The default of that
-    // section could turn authentication off, or shorten the retention.
+    // The present text is used only if all its errors are about unreadable files. Any other error,
+    // such as a wrong indentation, can hide a section. The default of that section could turn
+    // authentication off, or shorten the retention.
     let own_text = if are_about_files(errors) { text } else { &copy };
     Some(Config {
         shared: Arc::new(shared),
@@ -89,7 +91,8 @@ fn parse(path: &Path, text: &str) -> Document {
 
 /// Returns the last valid text of the file at `path`, whose present text is `text`.
 fn read_copy(path: &Path, text: &str) -> Option<String> {
-    // After a syntax error, the line with the key is read alone.
+    // The copy is in `data_dir`. If a syntax error makes the whole text unreadable, the line with
+    // the key `data_dir` is parsed alone.
     let line = text.lines().find(|line| line.starts_with("data_dir:"));
     let data_dir = [text, line.unwrap_or("{}")].into_iter().find_map(|text| {
         let mut document = parse(path, text);
@@ -101,7 +104,8 @@ fn read_copy(path: &Path, text: &str) -> Option<String> {
     copy.strip_prefix(&heading(path)).map(str::to_owned)
 }
 
-/// The first line of the copy names the file, so that another file cannot start this node by mistake.
+/// Returns the first line of the copy, which has the path of the configuration file. So an invalid
+/// file at another path cannot start this node from the copy by mistake.
 fn heading(path: &Path) -> String {
     let path = std::path::absolute(path).unwrap_or_else(|_| path.to_owned());
     format!("# The last valid version of {}\n", path.display())

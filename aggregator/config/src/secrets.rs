@@ -21,7 +21,8 @@ const NAME_CHARS: usize = 32;
 
 const FILES_MAX: usize = 1_000;
 
-/// A secret is stored before the configuration that names it, so a new one must not count as unused.
+/// The minimum age at which an unused secret is deleted. A secret is stored before the
+/// configuration that names it, so every new secret looks unused for a while.
 const UNUSED_KEPT: Duration = Duration::from_hours(1);
 
 /// The directory `secrets` in `data_dir`.
@@ -111,7 +112,8 @@ impl SecretFiles {
             let is_old = written_at.is_ok_and(|at| at.elapsed().unwrap_or_default() > UNUSED_KEPT);
 
             if is_name(&name) && is_old && !is_used(&name) {
-                // The next version of the configuration tries again.
+                // A failure is ignored, because the next change of the configuration repeats this
+                // cleanup.
                 drop(fs::remove_file(file.path()));
             }
         }

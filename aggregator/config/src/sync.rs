@@ -81,7 +81,8 @@ pub fn start(
 pub async fn wait_for_routes(cluster: &Cluster, current: &CurrentConfig, secrets: &SecretFiles) {
     let mut logged_at = Instant::now();
     while current.get().is_absent() {
-        // A new node applies each version in the log, and must not route alerts by an old version.
+        // A new node replays all old versions of the configuration from the Raft log. It catches up
+        // first, so that it does not route alerts by an old version.
         if cluster.catch_up().await.is_ok() {
             secrets.synchronize(cluster).await;
             let is_reload = false;
@@ -185,8 +186,9 @@ pub async fn use_version(cluster: &Cluster, current: &CurrentConfig, is_reload: 
         return;
     };
 
-    // Errors are those of this node, such as a receiver whose file is missing. The version is used
-    // in spite of them, and is used again when they change.
+    // The errors are problems of this node, such as a missing file of a receiver. The version is
+    // used in spite of them. It is applied again when the list of errors changes, for example
+    // because the file has appeared.
     let errors = errors.lines();
     let previous_errors = std::mem::replace(&mut current.status().errors, errors.clone());
     // `config` is `None` if the version is from a newer release, and cannot be read at all.

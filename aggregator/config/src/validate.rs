@@ -91,7 +91,8 @@ const WATCHDOG_INTERVAL_DEFAULT: TimeSpan = seconds(60);
 const NO_QUORUM_AFTER_MIN: TimeSpan = seconds(10);
 const NO_QUORUM_AFTER_DEFAULT: TimeSpan = seconds(90);
 
-/// The state remembers removed agents for longer than the longest grace period.
+/// Limit for `agent_ca.renewal_grace`. It must be shorter than the time for which the state
+/// remembers removed agents, so that a removed agent cannot renew its certificate.
 const RENEWAL_GRACE_MAX: TimeSpan = seconds(365 * 24 * 3600);
 const RENEWAL_GRACE_DEFAULT: TimeSpan = seconds(90 * 24 * 3600);
 
@@ -222,7 +223,8 @@ pub(super) fn validate_shared(raw: RawSharedConfig, document: &mut Document) -> 
         source,
     };
 
-    // An entry without a name is missing from `names`. That is an error, so warnings can wait.
+    // The loop pairs `names` with the entries, which works only if every entry has a name. An entry
+    // without a name is an error anyway, so the warnings can wait until it is corrected.
     if names.len() == raw.receivers.len() {
         for (name, entry) in names.into_iter().zip(&raw.receivers) {
             if is_unused(&name, &config) {

@@ -158,8 +158,9 @@ impl History {
         Ok(())
     }
 
-    /// Gives the alerts in `data_dir` from after `now` that time, because the cluster's clock is set
-    /// back. No node may be using the history.
+    /// Changes the time of arrival to `now` for each alert in `data_dir` that arrived later than
+    /// `now`. This is needed when the cluster's clock is set back. No node may be using the
+    /// history.
     pub fn set_clock_back(
         data_dir: &Path,
         retention: Retention,
@@ -167,7 +168,8 @@ impl History {
     ) -> Result<(), HistoryError> {
         for content in Content::ALL {
             if content.open(data_dir, retention)?.set_clock_back(now)? {
-                // The file with the metric series stores the position of the last counted alert.
+                // The file with the metric series is removed, because it stores the position of the
+                // last counted alert, and the time in that position may have just changed.
                 drop(std::fs::remove_file(
                     content.directory(data_dir).join(series::FILE_NAME),
                 ));
@@ -335,7 +337,8 @@ impl AlertSink for History {
         self.store.queue.push(rows(log_index, records));
     }
 
-    /// The state machine never waits for activity. What has no room is a gap, which other members fill.
+    /// Queues activity for its writer. The state machine never waits for this queue: if it is full,
+    /// the activity is skipped and becomes a gap, which is later filled from the other members.
     fn record_activity(&self, log_index: u64, records: Vec<Record>) {
         let queue = &self.activity.queue;
         if !queue.exceeds(QUEUED_BYTES_MAX) {
@@ -361,7 +364,8 @@ impl AlertSink for History {
     /// that a restart still finds them in the log. Once the queue drops alerts, the snapshot may
     /// proceed, because the log would otherwise grow forever.
     fn flush(&self) -> bool {
-        // No snapshot waits for activity that cannot be written.
+        // The activity is flushed too, but the result is ignored: a failure to write activity must
+        // not delay the snapshot.
         let has_writers = !lock(&self.writers).is_empty();
         if has_writers {
             self.activity.queue.flush();

@@ -343,8 +343,8 @@ impl Segments {
         })
     }
 
-    /// Gives the alerts from after `now` that time, and keeps their order. Returns whether there were
-    /// any.
+    /// Changes the time of arrival to `now` for each alert that arrived later than `now`, and keeps
+    /// the order of the alerts. Returns whether there were such alerts.
     pub(crate) fn set_clock_back(&self, now: UnixMillis) -> Result<bool, HistoryError> {
         let moved = |cursor: ArchiveCursor| ArchiveCursor {
             received_at: cursor.received_at.min(now),

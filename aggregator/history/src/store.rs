@@ -26,7 +26,8 @@ pub const DIRECTORY: &str = "history";
 /// Name of the directory with the activity of incidents, in `data_dir` and in a backup.
 pub const ACTIVITY_DIRECTORY: &str = "activity";
 
-/// The activity may take this fraction of `retention_size`, in addition to the alerts.
+/// The size limit for the activity is `retention_size` divided by this number. The activity takes
+/// that space in addition to the space of the alerts.
 const ACTIVITY_PARTS: u64 = 8;
 
 /// What a store holds. Activity has the form of alerts, so both need the same code. It has a store of
@@ -120,8 +121,9 @@ pub(crate) struct Store {
     pub(crate) stats: Mutex<HistoryStats>,
     /// The time by which the age of alerts is judged; see [`History::set_time`](crate::History).
     pub(crate) time: Mutex<UnixMillis>,
-    /// Lets lookups take turns, because each may read every block. Agents cause them, so they must
-    /// not compete with people for the permits of searches.
+    /// Makes the lookups of single alerts take turns, because each lookup may read every block.
+    /// Agents cause these lookups, so they have their own permits and do not delay people's
+    /// searches.
     pub(crate) lookups: Arc<Semaphore>,
 }
 

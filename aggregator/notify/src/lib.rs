@@ -201,16 +201,17 @@ pub enum Refusal {
 }
 
 impl Refusal {
-    /// Returns how often a request is repeated, after the server has accepted another one, before its
-    /// content counts as the cause. A server in trouble fails some requests by chance.
+    /// Returns how often a refused request is repeated before its content counts as the cause. The
+    /// repetitions begin after the server has accepted another request. With `doubts_outage`, more
+    /// are needed, because a server in trouble fails some requests by chance.
     pub fn repetitions(doubts_outage: bool) -> usize {
         if doubts_outage { 5 } else { 1 }
     }
 }
 
 impl DeliveryError {
-    /// Returns how the server has refused the request. It has not if there was no response, or if the
-    /// response asks for a pause with status 429.
+    /// Returns how the server has refused the request. Returns `None` if there was no response, or
+    /// if the response asks for a pause with status 429.
     pub fn refusal(&self) -> Option<Refusal> {
         let Self::Retryable { after, source, .. } = self else {
             return Some(Refusal::OfRequest);

@@ -13,14 +13,15 @@ use crate::quorum::majority;
 /// The wall clock of this machine is used as it is while it is this close to the agreed time.
 const WALL_ERROR_MS_MAX: u64 = 1_000;
 
-/// A larger correction is a jump.
+/// The largest correction of the cluster's time that is applied at once. A larger correction counts
+/// as a jump.
 pub(crate) const STEP_MS_MAX: u64 = 60_000;
 
 /// How long the clocks must stay at their new time before a jump is followed.
 const JUMP_WAIT: Duration = Duration::from_mins(5);
 
-/// While the log is ahead of the agreed time, the cluster's time loses one part in this many, until
-/// the agreed time has caught up.
+/// While the time of the log is ahead of the agreed time, the cluster's time runs more slowly,
+/// until the agreed time has caught up. It loses one second in every `SLEW_PARTS` seconds.
 pub(crate) const SLEW_PARTS: u32 = 10;
 
 /// A time that keeps running on the monotonic clock.
@@ -107,8 +108,10 @@ impl Clock {
         let observed = Running { time, since: at };
         let is_near = |other: UnixMillis| other.0.abs_diff(time.0) <= STEP_MS_MAX;
 
-        // A process that has just started cannot tell a jump from an outage. And `now` is near if
-        // another leader or an operator has already taken the log there.
+        // The observed time is adopted at once if it is near the agreed time. It is also adopted if
+        // there is no agreed time yet, because a process that has just started cannot tell a jump
+        // from an outage. And it is adopted if it is near `now`: then another leader or an operator
+        // has already advanced the log to that time.
         let is_step = self.agreed.is_none_or(|agreed| is_near(agreed.at(at))) || is_near(now);
         let jump = self
             .jump
@@ -182,8 +185,9 @@ mod tests {
             }
         }
 
-        /// Probes the clocks at a true time. `errors_s` has their errors, that of the leader first.
-        /// Returns the error of the next command.
+        /// Simulates a round of probes, `true_s` seconds after the start. `errors_s` says by how
+        /// many seconds each wall clock is wrong, that of the leader first. Returns by how many
+        /// seconds the time of the next command is wrong.
         fn error_at(&mut self, true_s: u64, errors_s: &[i64]) -> i64 {
             let at = self.started_at + Duration::from_secs(true_s);
             let true_ms = START_MS + true_s.cast_signed() * 1_000;

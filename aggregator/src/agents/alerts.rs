@@ -30,7 +30,8 @@ impl Event {
             AgentChange::Missed {
                 was: AgentState::Stopped,
             } => Some(Self::Stopped),
-            // In Kubernetes, a node that has not been removed must be there.
+            // A Kubernetes node that was taken away on purpose is reported as `NodeRemoved`. So one
+            // that just vanishes is reported as `Offline`, which is more severe than `Unreachable`.
             AgentChange::Missed { .. } if has_vanished && !known.report.is_kubernetes_node => {
                 Some(Self::Unreachable)
             }
@@ -136,7 +137,8 @@ impl AgentAlerts {
         )
     }
 
-    /// All alerts about one agent have the same origin, so that its return resolves their incident.
+    /// Converts an alert about an agent to its stored form. All alerts about one agent get the same
+    /// origin, so that the return of the agent resolves their incident.
     fn store(
         &self,
         name: &Text,

@@ -52,7 +52,8 @@ struct AgentMonitor {
     submitter: AlertSubmitter,
     liveness: LivenessTracker,
     alerts: AgentAlerts,
-    /// Has the API server of Kubernetes, if nodes join through it.
+    /// The CA for agents. It has the client for the Kubernetes API, if nodes join through
+    /// Kubernetes.
     agent_ca: Option<Arc<AgentCa>>,
     nodes_checked_at: Instant,
 }

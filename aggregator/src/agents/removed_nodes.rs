@@ -1,4 +1,4 @@
-//! Tells the nodes that an autoscaler has removed from those whose agent is missing.
+//! Asks Kubernetes which nodes of missing agents have been removed, for example by an autoscaler.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

@@ -20,13 +20,15 @@ pub(super) struct Secrets {
     pub(super) first_user: Option<FirstUser>,
     pub(super) http_input_tls: Option<Arc<HttpsFiles>>,
     pub(super) http_input_token: Option<Token>,
-    /// The files that cannot be used. Their parts admit nobody until the next start. A running node
-    /// would survive that, so one that has run before starts nevertheless.
+    /// The errors of the files that cannot be used. A feature that needs such a file, such as the
+    /// HTTP input with its token, admits nobody until the next start. These errors keep a new node
+    /// from starting, but not a node that has run before.
     pub(super) errors: Vec<anyhow::Error>,
 }
 
 impl Secrets {
-    /// Fails only without the certificate of the node itself.
+    /// Reads all secrets. Fails only if the TLS files of the node itself cannot be loaded;
+    /// `require_all` checks the other files.
     pub(super) fn load(config: &Config) -> anyhow::Result<Self> {
         let credentials = load_credentials(&config.tls)?;
         let identity = credentials.identity();

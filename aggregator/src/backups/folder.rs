@@ -90,8 +90,9 @@ pub(super) fn write_history(
     Ok(contents)
 }
 
-/// Returns the alerts of the newest backup of this cluster. A cluster that it was restored from may
-/// have given the same positions to other alerts.
+/// Returns the directory with the alerts of the newest backup of this cluster. Backups of other
+/// clusters are skipped, even those of the cluster that this one was restored from: they may have
+/// other alerts at the same positions of the history.
 fn newest_history(folder: &Path, cluster: Uuid) -> Option<PathBuf> {
     let backups = backups(folder).ok()?;
     let mut directories = backups.iter().rev().map(|(_, path)| history_of(path));

@@ -176,7 +176,8 @@ impl BackupScheduler {
     }
 }
 
-/// Whether a backup can have been made at this time. One from the future would stop all others.
+/// Whether a backup can have been made at the time `at`. A time in the future must be ignored,
+/// because no further backup would be due until then.
 fn is_plausible(at: UnixMillis, now: UnixMillis) -> bool {
     at <= now.plus(POLL_INTERVAL)
 }

@@ -28,7 +28,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// Shortest pause after a failed attempt.
 const RETRY_DELAY_MIN: Duration = Duration::from_secs(1);
 
-/// For this long after an archive has rejected single alerts, any refusal may be about single alerts.
+/// For this long after an archive has rejected a batch or an alert, even an error that looks like
+/// an outage, such as status 500, is suspected of being caused by the content of an alert.
 const DOUBT_DURATION: Duration = Duration::from_mins(10);
 
 /// The tasks of all archives.

@@ -38,7 +38,8 @@ const RETRY_AGE_MAX: Duration = Duration::from_secs(24 * 3600);
 /// Limit for the length of an error text that is committed to the Raft log.
 const ERROR_BYTES_MAX: usize = 512;
 
-/// From this attempt on, a server that blames itself is suspected of refusing the content.
+/// From this attempt on, even an error that looks like an outage, such as status 500, is suspected
+/// of being caused by the content of the notification.
 const SUSPICIOUS_ATTEMPT: u32 = 3;
 
 /// There may be due notifications.

@@ -15,8 +15,9 @@ pub(super) struct Delivery {
     pub(super) refusal: Option<DeliveryError>,
 }
 
-/// Sends a notification, and its minimal form if the server refuses it. A server that blames itself
-/// is believed, unless `doubts_outage` is set.
+/// Sends a notification, and its minimal form if the server refuses it. An error that looks like an
+/// outage, such as status 500, counts as a refusal only if `doubts_outage` is set, which the caller
+/// does after repeated failures of this notification or of its receiver.
 pub(super) async fn deliver(
     notifier: &InstrumentedNotifier,
     notification: &Notification,
@@ -50,13 +51,17 @@ pub(super) async fn deliver(
         return whole(Err(error));
     };
 
-    // An outage may have ended just between the two requests, or may affect only some requests.
+    // The minimal form was accepted, but that does not prove that the text was the cause: an outage
+    // may have just ended, or may affect only some requests. So the whole notification is tried
+    // again.
     for _ in 0..Refusal::repetitions(doubts_outage) {
         match notifier.deliver_within(time_left(), &again).await {
             Err(error) if error.refusal().is_some() => {}
             other => return whole(other),
         }
     }
+
+    // Only the minimal form has got through, so the text is the cause.
     Delivery {
         result: Ok(reference),
         refusal: Some(error),

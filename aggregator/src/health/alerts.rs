@@ -152,9 +152,10 @@ fn alert(owner: &Owner, component: &Component, now: UnixMillis) -> Alert {
         Owner::Agent(name) => Some(format!("agent {name}")),
     };
 
-    // All alerts about one component have the same origin, so that its recovery resolves its outage.
-    // An agent is the host of that origin, while a member has to be part of its name. An agent names
-    // its components itself, so the prefix keeps it from resolving other incidents about its node.
+    // All alerts about one component have the same origin, so that its recovery resolves the
+    // incident of its outage. The origins of different agents differ in their host, while those of
+    // members need the node ID in their name. An agent chooses the names of its components, so the
+    // prefix `component` keeps it from resolving other incidents about its node.
     let origin = match owner {
         Owner::Node(Some(node)) => format!("{} of node {node}", component.name),
         Owner::Node(None) => component.name.clone(),
@@ -168,7 +169,9 @@ fn alert(owner: &Owner, component: &Component, now: UnixMillis) -> Alert {
     ];
     fields.extend(owner_name.map(|name| text("component.owner", &name)));
 
-    // The state `ok` resolves the incident. But a certificate is still stolen when its thief is gone.
+    // A state field with the value `ok` resolves the incident. The identity component does not
+    // report that value, because a stolen certificate is still stolen after the second machine has
+    // stopped using it.
     if component.name != IDENTITY_COMPONENT || component.state != State::Ok {
         fields.push(text(COMPONENT_STATE_FIELD, component.state.name()));
     }

@@ -129,7 +129,8 @@ impl Monitor {
         }
     }
 
-    /// Counts the agents that should deliver alerts and do not. A revoked agent should not.
+    /// Updates the component `agents`, which is degraded while any agent is offline or refused.
+    /// Agents that are refused because they were revoked do not count.
     fn update_agents(&self) {
         let mut offline = 0;
         let mut refused = 0;

@@ -118,8 +118,9 @@ async fn guard_browsers(request: Request, next: Next) -> Response {
     response
 }
 
-/// Falco and log shippers send neither `Origin` nor `Sec-Fetch-Site`. A browser sends
-/// `Sec-Fetch-Site: none` when a person opens `/metrics` directly.
+/// Returns whether a web page has made a browser send this request. Falco and log shippers send
+/// neither `Origin` nor `Sec-Fetch-Site`. A browser sends `Sec-Fetch-Site: none` when a person
+/// opens `/metrics` directly.
 fn is_from_web_page(headers: &HeaderMap) -> bool {
     let site = headers.get("sec-fetch-site");
     headers.contains_key(ORIGIN) || site.is_some_and(|site| site != "none")

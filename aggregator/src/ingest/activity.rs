@@ -92,7 +92,8 @@ fn to_stored(
         entry.shorten(TEXT_BYTES_MAX);
     }
 
-    // The second conversion drops all fields that no origin has.
+    // The agent can claim any fields as its origin. Converting them to `OriginFields` and back
+    // drops those that are not fields of an origin.
     let claimed = activity.origin.unwrap_or_default().to_alert("");
     let mut alert = OriginFields::of(&claimed).to_alert(&activity.hostname);
     alert.tags = tags(&activity.entries);

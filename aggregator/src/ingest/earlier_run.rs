@@ -2,9 +2,9 @@
 //! alerts of that run than the agent's disk.
 //!
 //! Usually a power failure or a reverted disk has removed the last alerts, and the others are
-//! retransmissions. But the run may also have been a twin from a snapshot with memory, whose alerts
-//! only have the IDs of stored ones. The state keeps too little to tell these cases apart, so the
-//! history is asked.
+//! retransmissions. But a machine that is restored from a snapshot with its memory continues the
+//! same run a second time, as a twin. The alerts of a twin have the IDs of stored alerts, but are
+//! other alerts. The state keeps too little to tell these cases apart, so the history is asked.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, PoisonError, Weak};
@@ -33,8 +33,8 @@ pub struct EarlierBatch {
     last_of_run: Sequence,
     /// The sequence of the last item of the batch.
     through: Sequence,
-    /// The last alert up to there. If it is stored, then so are the earlier ones, because twins never
-    /// meet again.
+    /// The ID and the time of the last alert up to `through`. If that alert is stored, then so are
+    /// the earlier ones: once two copies of a run differ, all their later alerts differ too.
     last_alert: Option<(AlertId, Timestamp)>,
 }
 
@@ -78,9 +78,10 @@ impl EarlierBatch {
         })
     }
 
-    /// Replaces a reply that reaches beyond the agent's disk: by an ack of this batch alone if the
-    /// history has its alerts, and otherwise by a conflict. So in doubt, alerts are stored twice
-    /// rather than lost. Returns the answer of the history, if it was asked.
+    /// Corrects the reply to the batch if the cluster has stored more sequences of the run than the
+    /// agent's disk has. The reply becomes an ack of this batch alone if the history has its
+    /// alerts, and otherwise a conflict. So in doubt, alerts are stored twice rather than lost.
+    /// Returns the answer of the history, if it was asked.
     ///
     /// `turn` is awaited only if the history is asked, and its output is kept until the answer.
     pub async fn verify(

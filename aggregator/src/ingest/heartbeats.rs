@@ -139,8 +139,9 @@ impl HeartbeatBuffer {
 }
 
 impl LastHeartbeat {
-    /// The later one wins. But a thief with a revoked certificate must not displace the heartbeats of
-    /// the agent with the same name.
+    /// Returns whether this heartbeat replaces `other`. The later one wins, but the report of a
+    /// refused certificate always loses to any other kind: a thief with a revoked certificate must
+    /// not displace the heartbeats of the agent with the same name.
     fn replaces(&self, other: &Self) -> bool {
         (!self.presence.is_refused(), self.at) >= (!other.presence.is_refused(), other.at)
     }

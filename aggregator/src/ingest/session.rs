@@ -46,7 +46,8 @@ const AT_ONCE: Duration = Duration::ZERO;
 /// noticed.
 const SEND_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// A connection that has failed ends together with its streams.
+/// How long to wait for the end of the connection after its stream has ended. The wait can be
+/// short, because a connection that has failed ends together with its streams.
 const CONNECTION_END_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The following constants say why an agent must send alerts under new IDs. Both programs log them.
@@ -175,8 +176,9 @@ impl Session {
         drop(self);
         let has_vanished = timeout(CONNECTION_END_TIMEOUT, connection.has_client_vanished()).await;
 
-        // The report takes the place of the last heartbeat, so it must be a little younger. It must
-        // not be much younger, because the timeout of the agent counts from it.
+        // The report must replace the last heartbeat, so it is dated one second after that
+        // heartbeat. It must not be dated much later, because the timeout of the agent counts from
+        // that date.
         if has_vanished == Ok(true) {
             let age = heartbeat_at
                 .elapsed()
@@ -280,7 +282,8 @@ impl Session {
             return Err(Status::invalid_argument("the activity is too large"));
         }
 
-        // The task holds its turn no longer than it needs to, whether the agent reads its stream or not.
+        // The activity is stored in a task of its own, so that it releases its turn even if the
+        // agent does not read its stream.
         let stream_end = CancellationToken::new();
         let cancel_on_drop = stream_end.clone().drop_guard();
         let submitter = self.submitter.clone();
@@ -324,7 +327,9 @@ impl Session {
         Ok(())
     }
 
-    /// `reported` is whether the agent has suspended response; `None` if it has no responder.
+    /// Tells the agent whether response is suspended in the cluster, if the agent has reported the
+    /// opposite and no such correction is running. `reported` is whether the agent has suspended
+    /// response; `None` if it has no responder.
     fn correct_suspension(&mut self, reported: Option<bool>) {
         let differs = |it| it != self.submitter.cluster.read(State::is_response_suspended);
         let is_idle = self
@@ -467,7 +472,8 @@ fn count(submitter: &AlertSubmitter, answer: &Answer) {
 }
 
 impl Address {
-    /// `lookup` is the answer of the history, if the batch is of an earlier run.
+    /// Converts the result of proposing a batch into the answer for the agent. `lookup` is the
+    /// answer of the history, if the batch is of an earlier run.
     fn response(
         &self,
         node: &str,

@@ -10,7 +10,8 @@ use super::submit::AlertSubmitter;
 
 const TIMEOUT: Duration = Duration::from_secs(4);
 
-/// After a failure, the next heartbeat of the agent leads here again.
+/// Tells the agent whether response is suspended in the cluster. Failures are ignored, because the
+/// next heartbeat of the agent causes another attempt.
 pub(super) async fn correct(submitter: AlertSubmitter, agent: Text) {
     // A member that is behind the others could resume what was just suspended.
     if submitter.cluster.catch_up().await.is_err() {

@@ -223,7 +223,8 @@ impl Notification {
         };
 
         Self {
-            // A receiver that detects duplicates must still accept the whole notification later.
+            // The minimal form gets another key, so that a receiver that detects duplicates still
+            // accepts the whole notification later.
             key: Uuid::from_u128(!self.key.as_u128()),
             // The links to act would contain the rule.
             link_key: None,

@@ -66,7 +66,8 @@ pub enum UserAction {
         id: Text,
         change: ExceptionChange,
     },
-    /// Advances the cluster's time to this one, and lets deletion follow it at once.
+    /// Advances the cluster's time to `time`, and confirms that a jump up to it is real. The clock
+    /// that decides when old data is deleted then follows the jump at once.
     ConfirmTime {
         time: UnixMillis,
     },
@@ -78,7 +79,7 @@ pub enum UserAction {
     /// Like [`Self::Record`], unless the same author has recorded the same change in the last minutes. A
     /// client that repeats a request after a failover then leaves one entry.
     RecordOnce(Change),
-    /// Changes response on all nodes to dry runs, or ends that.
+    /// Suspends or resumes response on all nodes. While it is suspended, nodes make only dry runs.
     SuspendResponse {
         is_suspended: bool,
     },

@@ -145,7 +145,8 @@ fn matches_in(namespaces: &[&str]) -> Response {
     })
 }
 
-/// Answers each request with the same response. With `id_offset`, it names another request.
+/// Makes the agent answer each request with the same response. `id_offset` is added to the ID of
+/// the request, so with an offset other than 0 the response names the wrong request.
 fn answer_always(mut agent: Agent, kind: Option<Response>, id_offset: u64) {
     tokio::spawn(async move {
         loop {
@@ -341,7 +342,8 @@ fn user_with_a_scope_learns_nothing_outside_of_it() {
             assert!(!found.to_string().contains(hidden), "{found}");
         }
 
-        // Activity has no field `user.name`, so this scope would hold for all of it.
+        // Activity has no field `user.name`, so this negated scope would match all activity. The
+        // analyst must get none of it instead.
         let of_user = fleet.analyst("user", "not user.name = root").await;
         assert_eq!(fleet.search(&of_user).await.0, StatusCode::FORBIDDEN);
         let (_, details) = fleet.request(&of_user, &incident, None).await;
@@ -456,7 +458,8 @@ fn alerts_pass_the_activity_of_a_thousand_incidents() {
             waits[waits.len() - 1].0,
         );
 
-        // In the order of arrival, an alert would wait for a message of each node.
+        // Alerts must overtake activity. If messages were stored in the order of their arrival, an
+        // alert would wait behind about one message of activity from each node.
         assert!(passed_by < NODES as u64 / 2, "{passed_by}");
     });
 }

@@ -17,7 +17,8 @@ pub(crate) struct Agent {
     requests: mpsc::Sender<v1::ForwardRequest>,
     responses: Streaming<v1::ForwardResponse>,
     spool: [u8; 16],
-    /// Makes the batches those of an earlier run, which has ended with this sequence.
+    /// If set, each batch says that it is from an earlier run of the agent, and that this was the
+    /// last sequence of that run.
     pub(crate) last_sequence_of_run: Option<u64>,
     /// The members of the cluster, as last received.
     pub(crate) members: v1::Members,

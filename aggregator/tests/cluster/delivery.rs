@@ -122,7 +122,8 @@ fn server_that_refuses_by_chance_gets_the_whole_notification() {
         let counters = counters_when(&bench, 1, "the delivery", |sums| sums.delivered == 1).await;
         assert_eq!(counters.failed_total(), 0);
 
-        // The server has accepted the minimal form, which does not prove that the text was the cause.
+        // The server has rejected the notification, and then accepted its minimal form. The
+        // rejection may have been chance, so the third request has the whole notification again.
         let seen = receiver.seen();
         assert_eq!(seen.len(), 3);
         assert_ne!(seen[1].content, seen[0].content);

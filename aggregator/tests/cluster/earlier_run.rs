@@ -5,9 +5,10 @@ use tiercel_raft::SnapshotTriggers;
 use crate::agent::{Agent, Answer};
 use crate::bench::{Bench, run, wait_until};
 
-/// Stores twenty alerts, and then sends the first one again, as the only one that is left of its run.
-/// `had_history` says whether the member had its history when it stored them. Returns the answer,
-/// and the number of unconfirmed batches.
+/// An agent sends twenty alerts. It then reconnects and sends the first alert again, as if its
+/// spool had lost the other nineteen. `had_history` says whether the member already had a history
+/// when it stored the twenty alerts. Returns the answer to the repeated alert, and the number of
+/// unconfirmed batches.
 async fn repeat_first_alert(had_history: bool) -> (Answer, u64) {
     let mut bench = Bench::new(1).with_triggers(SnapshotTriggers {
         entries: 8,

@@ -44,7 +44,8 @@ fn about_victim(state: &State) -> String {
     format!("{agent:?}\n{rules:?}\n{incidents:?}")
 }
 
-/// Returns each message of the stream, with all that can be copied from the victim.
+/// Returns forged messages of every kind that an agent can send on its stream. They use the IDs and
+/// other values of the victim wherever an intruder can copy them.
 fn forged_messages() -> Vec<Kind> {
     let mut spool = [0; 16];
     spool[..VICTIM.len()].copy_from_slice(VICTIM.as_bytes());
@@ -94,7 +95,8 @@ fn forged_messages() -> Vec<Kind> {
         Kind::Goodbye(v1::Goodbye {}),
     ];
 
-    // A new kind of message does not compile here, and belongs in the list above.
+    // This pattern stops compiling when the protocol gets a new kind of message. Add a forged
+    // message of that kind to the list above.
     let (Kind::Hello(_)
     | Kind::Batch(_)
     | Kind::Heartbeat(_)
@@ -125,8 +127,9 @@ fn no_message_of_the_stream_changes_another_node() {
         wait_until("the victim to be known", || cluster.read(is_known)).await;
         let before = cluster.read(about_victim);
 
-        // Each intruder sends an alert with the host name of the victim, and one message more than the
-        // previous intruder. When its goodbye is in the state, so is all that came before.
+        // Each intruder sends an alert with the host name of the victim, and then the first `count`
+        // forged messages. Once the state shows the intruder as stopped, the cluster has also
+        // processed everything that the intruder sent before its goodbye.
         let messages = forged_messages();
         for count in 1..=messages.len() {
             let name = format!("intruder-{count}");
@@ -198,8 +201,10 @@ fn expired_certificate_of_a_node_does_not_displace_its_connection() {
         let mut victim = Agent::connect(&bench, id, VICTIM).await.unwrap();
         assert_eq!(victim.send(1, &["Shell"]).await, Answer::Ack(1));
 
-        // One name may have 128 connections, and a further one displaces the oldest. The refusal
-        // shows that the member has accepted the connection.
+        // One name may have 128 connections, and a further one displaces the oldest. A thief opens
+        // 140 with an expired certificate of the victim, which must not displace the victim's
+        // connection. The error "has expired" for a request shows that the member has accepted the
+        // thief's connection itself.
         let thief = ClientTls::new(&bench.expired_credentials(VICTIM));
         let mut clients = Vec::new();
         for _ in 0..140 {

@@ -291,7 +291,9 @@ impl Process<'_> {
         }
     }
 
-    /// Accepts an ack unless the spool has another alert than the cluster with its last sequence.
+    /// Checks an ack against the spool. `time` is the time of the alert that the cluster has under
+    /// the sequence `through`. If the spool contradicts that, the stream gets new IDs instead of
+    /// being acked.
     fn verify(
         &mut self,
         stream: StreamId,
@@ -386,7 +388,8 @@ impl Process<'_> {
         }
     }
 
-    /// Heartbeats end with the alerts, because the simulation waits for the log to stand still.
+    /// Sends a heartbeat, but only as long as the agent produces alerts. At its end the simulation
+    /// waits until the log stops growing, which further heartbeats would prevent.
     fn send_heartbeat(&self, now: Instant) {
         let Agent { name, lan, .. } = self.agent;
         if now < self.agent.busy_until {

@@ -1,8 +1,9 @@
 //! The wall clocks of the members, of which one at a time can be wrong.
 //!
-//! The simulation has one process, and so one real wall clock. While the clock of a member is wrong,
-//! every member reads that wrong time, except in its probes. That is harsher than reality: a wrong
-//! time shows up whichever member trusts its own clock.
+//! The simulation has one process, and so one real wall clock. While the clock of one member is
+//! wrong, all members read that wrong time. Only in the probes that compare the clocks does each
+//! member have its own time. That is harsher than reality: the wrong time shows up if any member
+//! trusts its own clock.
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
@@ -168,8 +169,9 @@ impl Clocks {
         }
     }
 
-    /// Records that a single member probes its own clock. It cannot tell a wrong clock from an
-    /// outage when it has just started, and it believes a clock that stays wrong.
+    /// Records whether the only voter of a cluster may follow its wrong clock. That is permitted
+    /// for a clock that is ahead, in two cases: the member has just started, so the jump looks like
+    /// an outage, or the clock has been wrong for `JUMP_WAIT`.
     fn note_single_probe(&self, has_agreed: bool, checker: &InvariantChecker) {
         let Some(wrong) = self.settings().wrong else {
             return;
@@ -200,8 +202,9 @@ impl Clocks {
 }
 
 impl Settings {
-    /// Returns how far the clock of a member is ahead of one that is `ERROR_MAX` behind. `None`
-    /// stands for a correct clock.
+    /// Returns the offset that makes the real wall clock show the time of a member. Without an
+    /// offset, the real wall clock is `ERROR_MAX` behind the true time. With `None`, returns the
+    /// offset for a correct clock.
     fn offset_of(&self, node: Option<NodeId>) -> Duration {
         let correct = ERROR_MAX + self.ahead;
         match self.wrong.filter(|wrong| Some(wrong.node) == node) {

@@ -53,7 +53,8 @@ struct Memory {
     is_verbose: bool,
 }
 
-/// What the state keeps for much longer than a simulation lasts, whatever the clocks show.
+/// The listed incidents, and the numbers of agents and spools in the state. The state keeps these
+/// for much longer than a simulation lasts, so none may be deleted, even with a wrong clock.
 #[derive(Default)]
 struct Inventory {
     incidents: BTreeSet<AlertId>,

@@ -13,9 +13,9 @@ pub(super) struct Ledger {
 
 #[derive(Default)]
 struct Entry {
-    /// How often the alert may be stored again under a new ID: once for each snapshot with memory that
-    /// has brought it back without an ack, and for each time that a history with a gap could not
-    /// confirm it.
+    /// How often the alert may be stored again under a new ID. The number grows each time that a
+    /// snapshot with memory brings the alert back as unacked, and each time that a history with a
+    /// gap cannot confirm that the cluster has the alert.
     copies: usize,
     /// Whether a revert has removed the alert from its spool before it had an ack.
     is_destroyed: bool,

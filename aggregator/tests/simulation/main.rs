@@ -93,7 +93,8 @@ const LAST_GROUPS: Duration = Duration::from_mins(20);
 const SNAPSHOT_KINDS: [Option<SnapshotKind>; 3] =
     [None, Some(SnapshotKind::Disk), Some(SnapshotKind::Memory)];
 
-/// What must happen in any `COVERING_SEEDS` consecutive seeds. Otherwise they show too little.
+/// The faults and reactions that must each occur at least once in any `COVERING_SEEDS` consecutive
+/// seeds. If one is missing, the simulation no longer tests that case.
 const COVERED: [&str; 18] = [
     "wrong clock",
     "wrong clock of the leader",
@@ -295,8 +296,8 @@ impl Simulation {
         machines.iter().map(waiting).sum()
     }
 
-    /// Advances the time, so that waiting findings are sent. The members would follow their clocks
-    /// only after minutes, so a command takes the log there at once.
+    /// Advances all clocks, so that waiting findings are sent. The members would follow that jump
+    /// only after minutes, so a `Tick` command advances the time of the replicated state at once.
     async fn skip_to_last_groups(&self) {
         self.setup.clocks.advance_all(LAST_GROUPS);
 
@@ -661,8 +662,9 @@ fn cluster_keeps_its_promises_whatever_the_seed() {
 }
 
 /// Seed 61 found a reply that named only the last of two places. Seed 302 set the clock back
-/// between a failed attempt and its commit. Each change of the simulation gives a seed another
-/// story, so these seeds do not replay their bugs; only the mutants do that.
+/// between a failed attempt and its commit. Each change of the simulation changes what happens with
+/// a seed, so these seeds no longer reproduce those bugs. Known bugs are reproduced by the mutants
+/// in `tests/mutants` instead.
 #[test]
 fn seeds_that_have_found_bugs_pass() {
     for seed in [61, 302] {

@@ -135,7 +135,8 @@ impl NotificationChecker {
                     .ok_or_else(|| "no person silenced it".to_owned())
             }
             AlertOutcome::Acknowledged { .. } => {
-                // An acknowledgement covers only what its incident had at that time, with that
+                // An acknowledgement justifies the outcome only if the incident already had an
+                // alert of this subject when it was acknowledged, with at least this alert's
                 // priority.
                 let is_known = |at: UnixMillis| {
                     earlier.iter().any(|known| {
@@ -224,8 +225,9 @@ impl NotificationChecker {
             })
     }
 
-    /// Returns the decisions about the incident of an alert, with their times. A decision counts only
-    /// if its author has meant the origin of that alert, which the note says.
+    /// Returns the decisions about the incident of an alert, with their times. Simulated people
+    /// write the origin that they mean into the note of a decision. A decision counts only if its
+    /// note names the origin of the alert.
     fn decisions_about(
         &self,
         subject: &Subject,

@@ -73,8 +73,9 @@ pub(crate) struct Connection {
 }
 
 impl Connection {
-    /// Lets root on a member work without any setting. Whoever names a CA or credentials gets
-    /// nothing from the member, and so cannot become admin by accident.
+    /// Fills in the CA, the admin certificate and the default server from the files on a member, so
+    /// that root needs no settings there. If the user has named a CA or any credentials, nothing is
+    /// filled in, so that the user cannot become admin by accident.
     pub(crate) fn with_defaults_of_member(self) -> Self {
         let directory = Path::new(MEMBER_ADMIN_DIRECTORY);
         let has_own_files = [&self.ca, &self.cert, &self.key, &self.token_file]
@@ -232,8 +233,8 @@ impl Client {
         &self.server
     }
 
-    /// Returns `host:port` of the server, for a command on another host. Says so if that host
-    /// cannot reach it by this name.
+    /// Returns `host:port` of the server, for a command that the user will run on another host. If
+    /// the host is `localhost` or begins with `127.`, also prints that the user must replace it.
     pub(crate) fn server_for_others(&self) -> String {
         let host = self.server.host_str().unwrap_or_default();
         if host == "localhost" || host.starts_with("127.") {
@@ -390,7 +391,7 @@ fn load_tls(connection: &Connection) -> anyhow::Result<(ClientTls, Option<Creden
     }
 }
 
-/// Only its owner can notice that a client certificate is about to expire.
+/// Prints a warning if the client certificate expires within 30 days.
 fn warn_of_expiry(credentials: &Credentials) {
     const WARN_BEFORE_DAYS: u64 = 30;
 

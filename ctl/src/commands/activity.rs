@@ -64,7 +64,8 @@ fn table(matches: &[ActivityMatch]) -> Table {
     table
 }
 
-/// Returns a line for each reason, with the hosts that have it. The pairs are reason and host.
+/// Groups pairs of a reason and a host by their reason. Returns one line for each reason, in the
+/// form `TITLE: HOSTS (REASON)`.
 pub(super) fn by_reason<'a>(
     title: &str,
     pairs: impl Iterator<Item = (&'a String, &'a String)>,

@@ -166,7 +166,8 @@ async fn post(client: &Client, config: &NewConfig, output: &mut Output) -> anyho
     })
 }
 
-/// Returns when the connected member routes alerts by this version, so that the next command shows it.
+/// Waits until the connected member uses this version of the configuration or a later one, so that
+/// the user's next command already sees the change.
 pub(super) async fn wait_until_in_use(client: &Client, version: u64) -> anyhow::Result<()> {
     let deadline = Instant::now() + IN_USE_TIMEOUT;
     while get(client, None).await?.version_in_use < version {

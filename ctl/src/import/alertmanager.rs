@@ -176,8 +176,8 @@ fn convert_route(
         route["matchers"] = matchers.into();
     }
 
-    // A route without a receiver inherits that of its parent. It names the first of the receivers
-    // that this one has become.
+    // A route without a receiver inherits the receiver of its parent. One receiver of Alertmanager
+    // can become several of ours, and the converted route names the first of them.
     let receiver = converter.take_text(source, "receiver");
     let receiver = receiver.as_deref().or(parent_receiver).unwrap_or_default();
     let receivers = names.get(receiver).cloned().unwrap_or_default();

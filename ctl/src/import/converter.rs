@@ -363,8 +363,10 @@ impl Converter {
         }
     }
 
-    /// Sets an option to the path of the file that gets the value of a setting. All options with
-    /// the same setting share one file.
+    /// Moves the secret value of the imported `setting` to a file, and sets `option` in `target` to
+    /// the path of that file. The file is only recorded in `self.secrets` here, with `about` as a
+    /// remark for the user on the form of its content. Options that come from the same setting
+    /// share one file.
     fn set_secret_file(
         &mut self,
         option: &str,

@@ -351,8 +351,8 @@ fn classify_files(
         files.add(entry, &custom_rules, mounts, converter);
     }
 
-    // Report custom rules that no entry loads. Their entries have the path in our chart,
-    // `CUSTOM_DIR`, by now.
+    // Report `customRules` if no entry of `falco.rules_files` loads them. `add` has already changed
+    // the directory in such entries to `CUSTOM_DIR`, where our chart mounts these files.
     if !custom_rules.is_empty() && !files.local.iter().any(|path| path.starts_with(CUSTOM_DIR)) {
         let reason = format!("`falco.rules_files` lacks {FALCO_CUSTOM_DIR}");
         converter.leave_out("customRules", &reason);

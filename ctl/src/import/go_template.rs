@@ -314,7 +314,8 @@ fn label(subject: &str, name: &str) -> Option<String> {
         "SortedPairs" | "Names" | "Values" | "Remove" => None,
         "source" => Some(quoted("falco")),
         "severity" => Some(format!("({subject} | label(\"severity\"))")),
-        // Such a template is left out with a note, because it could show nothing.
+        // The label may stand for a field of Falco or for a custom field. With the wrong guess the
+        // template would show nothing, so the template is left out with a note.
         _ if is_ambiguous(name) => None,
         _ => Some(format!(
             "({subject} | label({}))",

@@ -35,7 +35,8 @@ pub(crate) struct PreviewArguments {
     release: String,
 }
 
-/// Each entry is a sentence. None contains a secret.
+/// The report of `config preview`. Each entry of its lists is a sentence, and no entry contains a
+/// secret.
 #[derive(Debug, Default, Serialize)]
 struct Preview {
     /// Why the chart refuses these values.
@@ -309,7 +310,8 @@ impl Release<'_> {
         refusals
     }
 
-    /// Returns the path of the Ingress of the web UI, unless that has its whole host.
+    /// Returns the path, such as `/ui`, under which the Ingress of Falco's chart serves the web UI.
+    /// Returns `None` if that path is the root, or if our Ingress does not take over the same host.
     fn path_of_web_ui(&self) -> Option<&str> {
         let ingress = &self.tiercel["ingress"];
         let host = &self.falco["falcosidekick"]["webui"]["ingress"]["hosts"][0];

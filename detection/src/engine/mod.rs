@@ -168,7 +168,8 @@ impl Engine {
         correlator.advance(EventSource::Syscall, since_boot_ns);
         let (matches, evictions) = correlator.correlate(hits, &names);
 
-        // Only the alerts for matches concern the event's process.
+        // The alert for a completed match gets the context of this event. An alert about evictions
+        // does not, because it is not about the event's process.
         for mut alert in correlate::alerts(matches, &names, rules, context, counters) {
             add_context(&mut alert, event, context);
             alerts.push(alert);

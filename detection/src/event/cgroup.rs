@@ -75,8 +75,8 @@ pub fn is_container_root(cgroup: &str, id: &str) -> bool {
     !matches!(membership(parent), Membership::Container { id: above, .. } if above == id)
 }
 
-/// Returns the outermost unit of systemd in the path of a cgroup. A unit can choose the names below
-/// its own.
+/// Returns the outermost unit of systemd in the path of a cgroup. The names further down in the
+/// path cannot be trusted, because the unit can choose them itself.
 pub fn outermost_unit(cgroup: &str) -> Option<&str> {
     cgroup
         .split('/')

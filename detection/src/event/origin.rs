@@ -40,7 +40,8 @@ pub struct SshConnection {
     pub server: ProcessKey,
 }
 
-/// The kind of new origins that a process starts. Only processes of root become launchers.
+/// Marks a process that starts services, jobs or logins, each of which gets an origin of its own.
+/// Only processes of root become launchers.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Launcher {
     /// A child of init that has not yet executed the program of its service.

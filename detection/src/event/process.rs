@@ -282,7 +282,7 @@ pub struct Process {
     pub inherited_tree: Option<ProcessKey>,
     /// The login, job or service behind the process; `None` if it is unknown, as in Falco captures.
     pub origin: Option<Arc<Origin>>,
-    /// The kind of new origins that the process starts, if any.
+    /// Set if the process starts services, jobs or logins, each of which gets an origin of its own.
     pub launcher: Option<Launcher>,
 }
 

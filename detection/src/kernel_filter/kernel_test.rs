@@ -139,8 +139,9 @@ impl KernelTest {
         }
     }
 
-    /// Returns one test that an event passes exactly if it passes `self` or `other`, if there is
-    /// such a test. Both must examine the same value. `any` is a mask of which one bit must be set.
+    /// Merges two tests into one that means "`self` or `other`". Returns `None` if the tests
+    /// examine different values, or if no single test can express both. A test of bits passes if
+    /// any bit of its mask `any` is set, so two such tests are merged by joining their masks.
     pub(super) fn or(&self, other: &Self) -> Option<Self> {
         if !self.is_about_the_same_as(other) {
             return None;

@@ -6,7 +6,8 @@ use std::sync::Arc;
 
 use tiercel_alert::{Alert, Text, Timestamp};
 
-/// Exceptions that test finished alerts, and are in no rule file.
+/// Exceptions that are in no rule file, such as those from the cluster. They test the finished
+/// alert instead of the event.
 pub trait AlertFilter: std::fmt::Debug + Send + Sync {
     /// Returns whether the engine must act as if the rule of this alert had not matched.
     fn excludes(&self, alert: &Alert) -> bool;
@@ -26,7 +27,8 @@ pub struct OutputContext {
     /// Whether every alert gets the fields `origin.*`, from which a cluster forms incidents.
     /// Otherwise an alert has the same fields as in Falco.
     pub adds_origin: bool,
-    /// Decides about each alert before the engine goes on to the next rule.
+    /// Can exclude an alert. The engine applies the filter before it goes on to the next rule, so
+    /// that an excluded alert hides no later rule.
     pub filter: Option<Arc<dyn AlertFilter>>,
 }
 

@@ -321,7 +321,8 @@ impl Builder {
             .map(|(condition, _)| condition.compiled)
             .collect();
 
-        // A twin may have taken over the events that the examples expect this rule to report.
+        // A twin is a loaded rule of Falco that reports the same thing as this rule. This rule may
+        // then stay silent, so the examples in which it must fire are dropped.
         let mut examples = item.examples.clone();
         if self.twins.overlap_with(item).is_some() {
             examples.fires.clear();

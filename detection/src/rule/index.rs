@@ -80,7 +80,8 @@ impl Index {
     /// tests, and the rule can match only if at least one of them is true. A rule with `None`
     /// cannot be indexed, and is evaluated for every event.
     pub(crate) fn new(program: &Program, necessary: Vec<Option<Rc<NecessaryTests>>>) -> Self {
-        // A lookup pays off only if enough rules use it, so the other rules become `None` too.
+        // A lookup pays off only if enough rules use it. A rule that needs a rarely used lookup
+        // becomes `None` too, and so is evaluated for every event.
         let indexed = worthwhile(program, necessary);
         let mut always = Vec::new();
         let mut builders: Vec<LookupBuilder<'_>> = Vec::new();

@@ -150,7 +150,8 @@ fn official_files_have_every_twin_and_change_no_builtin_rule() {
         assert!(merged.names.rules.contains_key(twin), "{twin}");
     }
 
-    // A macro or a list with the same name in both would change the meaning of rules.
+    // If the built-in and the official files had a macro or a list with the same name, loading them
+    // together could change the conditions of their rules.
     let conditions = |files: &[RuleFile]| {
         let rules = load(files, Matching::First);
         Vec::from_iter(rules.rules().iter().map(|rule| rule.condition.clone()))

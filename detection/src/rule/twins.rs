@@ -41,7 +41,8 @@ impl Twins {
                 continue;
             }
 
-            // Each official file has all macros and lists that it needs.
+            // Loading the file alone gives its rules as published, without the changes of later
+            // files. Each official file of Falco has all macros and lists that it needs.
             let mut alone = MergedItems::new(options.lacks_plugins);
             alone.add_file(&file.name, &file.text);
             let mut alone = Builder::new(alone, false);
@@ -64,8 +65,9 @@ impl Twins {
 }
 
 impl Twin {
-    /// Returns `None` if the rule is invalid, or is inactive although the operator has not switched
-    /// it off. `alone` has only the file that defines the rule.
+    /// Returns the twin for the rule of Falco with this name. `alone` has only the file that
+    /// defines the rule, and `all` has all files. Returns `None` if the published rule is invalid,
+    /// is below the minimum priority, or is disabled and the operator has not enabled it.
     fn new(
         name: &str,
         alone: &mut Builder,

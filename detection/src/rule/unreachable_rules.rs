@@ -58,7 +58,8 @@ pub(crate) fn unreachable_rules(rules: &RuleSet) -> Vec<(usize, Reachability)> {
 
 /// Returns the rules of a group, each with an earlier rule that shadows it, if there is one.
 fn shadows_in(program: &Program, group: &Group) -> Vec<(usize, Option<usize>)> {
-    // Another rule does not always hide a built-in rule, so each is compared only with its own kind.
+    // A rule that is not built-in does not always hide a built-in rule. So built-in rules are
+    // compared only with built-in rules, and the other rules only with each other.
     let mut earlier_by_kind = [Earlier::default(), Earlier::default()];
     let mut found = Vec::new();
     for entry in &group.entries {

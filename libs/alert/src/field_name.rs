@@ -21,7 +21,8 @@ thread_local! {
 /// The words of a name in lower case, separated by dots.
 pub(super) struct FieldName(String);
 
-/// A name with its meanings. Finding them takes longer than all other work for a field.
+/// The name of a field, with the meaning that a number and a text have in that field. Finding these
+/// meanings takes longer than all other work for a field.
 pub(super) struct Analysis {
     pub(super) name: FieldName,
     pub(super) meaning_of_number: Meaning,
@@ -190,7 +191,8 @@ impl FieldName {
             "fs.key" | "proc.key" | "proc.pkey" | "proc.tree" => Meaning::Changing,
             // A hash is missing if it was not ready in time, and the path already names the program.
             "proc.exe.sha256" | "proc.script.sha256" => Meaning::Changing,
-            // One lookup asks for several types, and may ask several servers.
+            // One DNS lookup asks for several record types, and may ask several servers. So these
+            // fields differ between the alerts about one lookup.
             "dns.addresses" | "dns.rcode" | "dns.server" | "dns.type" => Meaning::Changing,
             "fd.cip.name" | "fd.lip.name" | "fd.rip.name" | "fd.sip.name" => Meaning::HostName,
             "container.name" => Meaning::Container,

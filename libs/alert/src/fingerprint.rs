@@ -60,7 +60,7 @@ pub struct SpreadKey(pub u128);
 #[serde(transparent)]
 pub struct RowKey(pub u128);
 
-/// What tells the incident and the finding of an alert apart from others.
+/// The keys that decide to which incident and to which finding an alert belongs.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Identity {
     pub origin: Origin,
@@ -104,7 +104,8 @@ impl Alert {
             description.add(name, value, depth);
         }
 
-        // The message of an agent's rule consists of the fields and of words that never change.
+        // The message of an agent's rule consists of the fields and of words that never change, so
+        // it adds nothing to the fields. For other alerts, the words of the message count too.
         let is_from_rule = sender_kind == "agent" && &*self.source == "syscall";
         if !is_from_rule || self.fields.is_empty() {
             description.add_unnamed_words();
@@ -345,7 +346,8 @@ fn essence(meaning: Meaning, text: &str) -> Cow<'_, str> {
 
 /// Returns the client and the server if the text is a connection.
 fn ends_of_connection(text: &str) -> Option<(&str, &str)> {
-    // The search for a character is much faster than that for two, and it mostly fails.
+    // Most texts are not connections. Searching for `>` rules them out much faster than searching
+    // for `->`.
     if !text.contains('>') {
         return None;
     }

@@ -182,8 +182,9 @@ fn without_changing_parts(text: &str) -> String {
 /// Whether a text has nothing that [`normalise`] could remove. Most values of fields are like this,
 /// and the test is much faster than the search.
 fn is_plain(text: &str) -> bool {
-    // All that is removed has a digit, a generated suffix after a hyphen, or the name of a temporary
-    // directory. The exception is a UUID that consists of letters and underscores.
+    // Every part that `normalise` removes has a digit, a hyphen before a generated suffix, or the
+    // name of a temporary directory. The exception is a UUID that consists of letters and
+    // underscores, so a text that is long enough for a UUID is not plain either.
     const UUID_BYTES: usize = 36;
     let has_mark = text
         .bytes()

@@ -29,7 +29,7 @@ pub struct Origin {
     /// The address of the client of a login. Below tmux or screen, these are the addresses of all
     /// open logins of the user, separated by `, `.
     pub address: Text,
-    /// What [`OriginKind`] says for each kind.
+    /// A name whose meaning depends on the kind, such as the unit of a service: see [`OriginKind`].
     pub name: Text,
 }
 
@@ -40,8 +40,9 @@ pub struct OriginKey(pub u128);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum OriginKind {
-    /// All logins of one user from one address. The name is `tmux`, `screen` or `systemd --user`
-    /// below these programs. For a login without an address it is the terminal or the session.
+    /// All logins of one user from one address. For a process below `tmux`, `screen` or
+    /// `systemd --user`, the name is that program. For a login without an address, the name is the
+    /// terminal or the session.
     Login,
     /// All runs of a scheduled job. The name is its command or its timer unit.
     Job,
@@ -233,14 +234,16 @@ impl Alert {
     ) -> OriginParts<'a> {
         let field = |name| self.text(name).unwrap_or_default();
 
-        // The incident of a component ends without a person, so no other sender may claim to be one.
+        // The incident of a component is resolved automatically when the component recovers. So
+        // only alerts from the cluster itself may have a component as their origin.
         if sender_kind == "cluster" {
             let component = self.text("origin.name").unwrap_or(&self.rule);
             return OriginParts::named(OriginKind::Component, host, component);
         }
 
-        // An origin that the agent has named comes before the container. The agent names one inside
-        // a container only if a user has started it, and that user can fake the container's ID.
+        // The field `origin.kind` takes precedence over the container. Inside a container, the
+        // agent sets that field only if a user has started the container, and that user can fake
+        // the container's ID.
         let named_kind = match field("origin.kind") {
             "login" => Some(OriginKind::Login),
             "job" => Some(OriginKind::Job),
@@ -306,8 +309,9 @@ impl Alert {
     }
 
     fn is_system_call(&self) -> bool {
-        // The HTTP input fills in `syscalls` for a missing source, as falcosidekick does. The record
-        // of a response has the origin of the system calls of its target.
+        // The HTTP input fills in `syscalls` for a missing source, as falcosidekick does. An alert
+        // with the source `response` records an action, such as a pause. It counts as a system
+        // call, so that it gets the same origin as the alerts about the target of the action.
         matches!(&*self.source, "syscall" | "syscalls" | "" | "response")
     }
 

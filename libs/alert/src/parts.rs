@@ -28,8 +28,9 @@ impl Parts {
         self.bytes.extend(text.as_bytes());
     }
 
-    /// Returns a slower hash, for which a sender cannot construct parts with the hash of given ones.
-    /// Otherwise an intruder could name a job so that its alerts join the incident of somebody else.
+    /// Returns a cryptographic hash, which is slower than `hash`. A sender cannot construct other
+    /// parts that have the same hash as given parts. Otherwise an intruder could name a job so that
+    /// its alerts join the incident of somebody else.
     pub(super) fn secure_hash(&self) -> u128 {
         let digest = Sha1::digest(&self.bytes);
         u128::from_be_bytes(*digest.first_chunk().expect("the hash has 20 bytes"))

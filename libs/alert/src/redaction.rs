@@ -21,14 +21,16 @@ pub const MASK: &str = "***";
 const OUTPUT_SEARCHES_MAX: usize = 64;
 /// How often the text of one field is looked for in the output.
 const REPETITIONS_MAX: usize = 8;
-/// How much of the text before a secret is examined, and the length of a program's path.
+/// The limit for the bytes that are examined before a secret. It also limits the length of a
+/// program's path that is put before a list of arguments to find secrets in them.
 const LOOK_BACK_BYTES: usize = 256;
 
 /// The characters of a value: all but white space, quotes and the separators of the shell.
 const VALUE: &str = r#"[^\s'"`;&|<>()]"#;
 
 /// The names of options, variables and headers that have a secret as their value. The name must end
-/// with the word, so that `--password-file` and `PasswordAuthentication` are not among them.
+/// with a word such as `password` or `token`, so that `--password-file` and
+/// `PasswordAuthentication` do not match.
 const NAME: &str = r"(?i:[\w.-]*(?:pass(?:word|wd|phrase)|secret|token|[_.-]pass|(?:db|store)pass|_pwd|(?:[_.-]|api|access|secret)key(?:_base)?))";
 
 /// Any further arguments. A command line has lost its quotes, so a `&` or `;` can be part of one.
@@ -133,7 +135,8 @@ pub struct Redactor {
 impl Redactor {
     /// Masks the secrets in the output, the fields and the command lines of an alert.
     pub fn redact(&self, alert: &mut Alert) {
-        // In `secret=%ka.target.name`, the word before the field is only its label.
+        // An output format such as `secret=%ka.target.name` gives a text that looks like a secret.
+        // But `secret` is only the label of a field there, so the value is not masked for it.
         let output = &*alert.output;
         let mut in_output = self.find(output);
         if !in_output.is_empty() {
@@ -141,7 +144,9 @@ impl Redactor {
             in_output.retain(|secret| !is_labelled_field(output, secret, &texts));
         }
 
-        // The output repeats the fields, but without the names and programs that reveal some secrets.
+        // Some secrets are recognised only by the name of their field or by the program, and the
+        // output may show neither. So a secret in a field is also masked where the output repeats
+        // the text of that field.
         let programs = programs_of(alert);
         let mut searches = 0..OUTPUT_SEARCHES_MAX;
         for (name, value) in &mut alert.fields {
@@ -239,7 +244,8 @@ fn is_path_of_key(text: &str, value: &Range<usize>) -> bool {
     option.ends_with("-key") && is_path
 }
 
-/// Returns a secret without the part from which the shell would make further words.
+/// Shortens the range of a secret so that it ends before `${`, `$IFS`, or a comma inside braces.
+/// The shell can expand these to further words, which could be a command that must stay visible.
 fn without_expansion(text: &str, secret: Range<usize>) -> Range<usize> {
     let value = &text[secret.clone()];
     let word_before = text[..secret.start].bytes().rev().take(LOOK_BACK_BYTES);
@@ -253,8 +259,9 @@ fn without_expansion(text: &str, secret: Range<usize>) -> Range<usize> {
     secret.start..secret.start + length
 }
 
-/// Returns whether a field is a secret as a whole, such as `proc.env[DB_PASSWORD]` or `api_key`. The
-/// fields of the rule language, such as `proc.key`, have a dot.
+/// Returns whether the name of a field says that its whole value is a secret, as with
+/// `proc.env[DB_PASSWORD]` or `api_key`. A name with a dot does not count, because it is a field of
+/// the rule language, such as `proc.key`.
 fn is_name_of_a_secret(field: &str) -> bool {
     let argument = field.strip_suffix(']').and_then(|it| it.rsplit_once('['));
     let name = argument.map_or(field, |(_, argument)| argument);

@@ -60,7 +60,8 @@ impl Component {
         format!("{RECEIVER_PREFIX}{receiver}")
     }
 
-    /// Whether an aggregator with this component can notify nobody, so that another one should lead.
+    /// Whether this component has failed in a way that keeps its aggregator from sending
+    /// notifications. Another aggregator should then become the leader.
     pub fn is_fatal(&self) -> bool {
         self.state == State::Failed && ["batcher", "dispatcher"].contains(&&*self.name)
     }

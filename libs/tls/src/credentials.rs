@@ -100,7 +100,8 @@ impl Credentials {
         self.key_pair(|key_pair| key_pair.not_after)
     }
 
-    /// Returns whether our certificate has expired, and was valid until then.
+    /// Returns whether expiry is the only problem of our certificate: it has expired, but passes
+    /// verification for the last moment of its validity.
     pub fn has_merely_expired(&self) -> bool {
         let not_after = self.not_after();
         let loaded = self.current.0.load();

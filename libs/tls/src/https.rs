@@ -26,7 +26,8 @@ pub struct HttpsFiles {
 }
 
 impl HttpsFiles {
-    /// If `client_ca` is set, clients need a certificate issued by it.
+    /// Takes the paths of the server's certificate and key, which are read when they are first
+    /// needed. If `client_ca` is set, clients need a certificate issued by that CA.
     pub fn new(certificate: &Path, key: &Path, client_ca: Option<&Path>) -> Self {
         let certificate = certificate.to_owned();
         let key = key.to_owned();

@@ -43,7 +43,8 @@ struct Loaded<T> {
 }
 
 impl<T> Reloading<T> {
-    /// `load` reads the files at these paths. It is first called when the value is needed.
+    /// Creates a value that `load` reads from the files at `paths`. `load` is first called when the
+    /// value is needed, and again after one of the files has changed.
     pub fn new(
         paths: Vec<PathBuf>,
         load: impl Fn() -> Result<T, String> + Send + Sync + 'static,

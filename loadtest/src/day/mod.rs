@@ -87,7 +87,8 @@ pub fn run(arguments: &DayArguments) -> anyhow::Result<()> {
                 .context("the cluster does not accept alerts")??;
         }
 
-        // An attack that moves on is named by the host of its first alert, which is collected last.
+        // An attack can reach several hosts, and the summary names the host of its first alert. The
+        // map keeps the last entry for each attack, so the alerts are read in reverse.
         let attacks: BTreeMap<_, _> = day
             .iter()
             .rev()

@@ -18,7 +18,7 @@ pub use stream::{AlertStream, Mix};
 /// The scenarios that are ordinary work. The others are intrusions.
 const ORDINARY_SCENARIOS: [&str; 5] = ["administration", "backup", "deployment", "timer", "tmux"];
 
-/// The kinds of hosts in the lab, which has the host number 1 of each kind.
+/// The kinds of hosts in the lab. The lab has one host of each kind, such as `web-1`.
 const HOST_KINDS: [&str; 3] = ["web", "db", "app"];
 
 const INIT_PID: u32 = 1;
@@ -130,7 +130,8 @@ impl Replay {
             process.command_line = self.renamed(&process.command_line);
         }
 
-        // A process tree begins with the child of a service. Its key has the start in clock ticks.
+        // A process tree begins with the child of a service. The key of the tree is the PID of that
+        // child and its start time, in clock ticks since boot.
         let first = &short_lived[short_lived.len() - 1];
         let ticks = first.started_at.0.saturating_sub(self.booted_at.0) / 10_000_000;
         short_lived[0].tree = Some(format!("{}:{ticks}", first.pid).into());
@@ -140,7 +141,8 @@ impl Replay {
         Timestamp(time.0 + self.starts_at.0 - self.recorded_at.0)
     }
 
-    /// Moves the time with which the description of a step of a correlation begins.
+    /// Takes the text of one step of a correlation, which begins with a time, and moves that time
+    /// from the recording to this replay.
     fn moved_step(&self, step: &FieldValue) -> FieldValue {
         let text = step.to_string();
         let (time, rest) = text.split_once(' ').expect("a step begins with its time");

@@ -63,7 +63,7 @@ pub struct Storm {
     waits: Vec<Wait>,
     last_response_at: Instant,
     response_timeout: Duration,
-    /// The response timeout after an ack.
+    /// The value to which an ack resets `response_timeout`.
     response_timeout_min: Duration,
     /// Number of batches without a response. Each batch gets one response, in order.
     unanswered: usize,
@@ -151,8 +151,9 @@ impl Storm {
         ))
     }
 
-    /// Gives the agent findings of its own. The name is the host of recorded alerts, and the
-    /// directory in the file names of numbered alerts, where its digits are ignored.
+    /// Gives the agent findings of its own. Recorded alerts get `name` as their host name. Numbered
+    /// alerts get `name` as the directory in their file names. Findings ignore the digits in that
+    /// directory, so the names of two agents must differ in more than digits.
     #[must_use]
     pub fn below(self, name: &str) -> Self {
         Self {

@@ -55,7 +55,8 @@ impl Privileged {
     }
 }
 
-/// No failure of response stops the agent.
+/// Starts the responder if the section `response` is on. Otherwise undoes the actions that an
+/// earlier responder has left. A failure is only reported, and never stops the agent.
 fn start_responder(config: &Config) -> Option<ResponderProcess> {
     if !matches!(config.response, ResponseSection::On(_))
         && let Err(error) = respond::undo_leftovers(&config.response_directory)
@@ -147,7 +148,8 @@ impl Parts {
             (&config.bundles, &rule_sources.bundles, &uplink)
         {
             let exceptions = Exceptions::start(config, uplink.credentials(), active_exceptions);
-            // Report both now, so that the first heartbeat includes them.
+            // Report the status of the bundles and of the exceptions now, so that the first
+            // heartbeat includes them.
             uplink.bundles().report(BundleStatus {
                 exceptions: Some(exceptions.status()),
                 ..bundles.status()

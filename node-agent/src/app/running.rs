@@ -193,7 +193,8 @@ impl Running {
         let statistics =
             shutdown::step("detect", deadline - AFTER_FLUSH, self.detect.send(finish)).await;
 
-        // The journal stops beside the uplink, so that its disk takes no time from the alerts.
+        // The journal and the uplink stop concurrently, so that a slow disk of the journal does not
+        // shorten the time that the uplink has for sending the last alerts.
         let stop_journal = async {
             if let Some(journal) = &self.journal {
                 shutdown::step("journal", deadline - AFTER_FLUSH, journal.stop()).await;

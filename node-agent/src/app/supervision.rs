@@ -55,7 +55,8 @@ impl Supervision {
         self.probes.push(Box::new(probe));
     }
 
-    /// Keeps the component `capture` up to date. Only the kernel as a source has hooks to judge.
+    /// Keeps the health of the component `capture` up to date. A source other than the kernel has
+    /// no hooks, and is always reported as healthy.
     pub(super) fn check_capture(
         &mut self,
         capabilities: SharedCapabilities,
@@ -66,7 +67,8 @@ impl Supervision {
         }
 
         self.add_probe(move || {
-            // The other processes of a nested node can start and end at any time.
+            // If the node is itself a container, its other processes can start and end at any time.
+            // So each check finds out again whether the agent is alone there.
             let current = CapabilityMatrix {
                 sees_only_itself: is_agent_alone(),
                 ..capabilities.get()

@@ -112,7 +112,8 @@ pub struct CapabilityMatrix {
     pub obstacle: Option<String>,
     /// Whether the node had no processes other than those of the agent, when that was last checked.
     pub sees_only_itself: bool,
-    /// Whether system calls are captured, so that a probe must have one.
+    /// Whether system calls are captured. If so, a probe passes only if its system call arrives
+    /// too.
     pub captures_syscalls: bool,
     pub probe: ProbeArrivals,
     /// Digest of the loaded BPF programs; empty if there are none.

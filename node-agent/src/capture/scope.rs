@@ -20,8 +20,9 @@ pub enum Scope {
 }
 
 impl Scope {
-    /// Returns false if the scope is a cgroup, and a process in the cgroup with this path is outside of
-    /// it. The path is relative to the mount point, which is not known here.
+    /// Returns whether the cgroup with this path can be within the scope. Only a scope that is
+    /// itself a cgroup excludes any. `path` is relative to the mount point of the cgroups, which is
+    /// not known here, so only the end of the scope's directory is compared.
     pub fn permits_cgroup(&self, path: &str) -> bool {
         let Self::Cgroup(directory) = self else {
             return true;

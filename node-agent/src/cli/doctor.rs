@@ -218,7 +218,7 @@ fn container_runtime(socket: &Socket, runtime: anyhow::Result<Runtime>) -> Check
 /// Loads the BPF programs as the agent would, and returns a check for each hook. The last check is
 /// the verdict that the agent would give for its component `capture`.
 fn programs(config: &Config, calls: RequiredSyscalls) -> Vec<Check> {
-    // No other process is captured.
+    // The scope limits this trial capture to the process tree of `doctor` itself.
     let mut options = KernelOptions {
         syscalls: calls,
         scope: Scope::ProcessTree(tiercel_agent::host_files::own_host_pid()),

@@ -126,7 +126,8 @@ pub(super) async fn join(arguments: &Arguments) -> anyhow::Result<bool> {
         writeln!(stdout(), "waiting until the agent has started")?;
         systemctl(if is_waiting { "restart" } else { "start" })?;
 
-        // Starting also succeeds if systemd skips the unit, because its configuration is missing.
+        // `systemctl start` succeeds even if systemd has skipped the unit because the configuration
+        // file is missing. So check that the service runs.
         ensure!(
             systemctl("is-active").is_ok(),
             "the service is not running. It reads {DEFAULT_PATH}; see `systemctl status tiercel-agent`"

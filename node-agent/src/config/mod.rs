@@ -68,7 +68,8 @@ pub struct Config {
     pub journal: Option<JournalConfig>,
     /// What the agent may do about an alert.
     pub response: ResponseSection,
-    /// The directory of the responder, also of an earlier one.
+    /// The directory of the responder. It is set even if response is off, so that the actions of an
+    /// earlier responder can be listed and undone.
     pub response_directory: PathBuf,
     /// Local outputs.
     pub outputs: OutputsConfig,
@@ -98,7 +99,7 @@ pub struct JournalConfig {
     pub max_age: Duration,
     /// The file to which each entry is also appended as a line of JSON.
     pub json_file: Option<PathBuf>,
-    /// The host name in these lines and in activity.
+    /// The host name in the lines of `json_file`, and in the activity that is sent to the cluster.
     pub hostname: String,
 }
 
@@ -426,8 +427,8 @@ impl Config {
         spool.or_else(|| std::env::var_os("STATE_DIRECTORY").map(PathBuf::from))
     }
 
-    /// Returns the settings of the journal if the agent keeps one. Only events from the kernel are
-    /// recorded, because a recording is not what happens on this node now.
+    /// Returns the settings of the journal if the agent keeps one. There is no journal while a
+    /// capture file is replayed, because its events do not happen on this node now.
     pub fn active_journal(&self) -> Option<&JournalConfig> {
         let is_live = matches!(self.capture.source, CaptureSource::Kernel { .. });
         self.journal.as_ref().filter(|_| is_live)

@@ -22,7 +22,8 @@ const DURATIONS: std::ops::RangeInclusive<TimeSpan> =
     TimeSpan(Duration::from_secs(1))..=TimeSpan(Duration::from_hours(24));
 const DURATION_DEFAULT: TimeSpan = TimeSpan(Duration::from_mins(15));
 
-/// The budget has limits too, because the responder keeps each action in a file.
+/// The highest values of `budget.per_hour` and `budget.active`. They are limited because the
+/// responder keeps each action in a file.
 const PER_HOUR_MAX: usize = 1_000;
 const ACTIVE_MAX: usize = 100;
 
@@ -125,7 +126,7 @@ struct RawIsolate {
 pub enum ResponseSection {
     #[default]
     Off,
-    /// With a line for each error.
+    /// The section has errors, so response is off. Each text describes one error.
     Invalid(Vec<String>),
     On(Box<ResponseConfig>),
 }
@@ -172,7 +173,8 @@ pub struct Policy {
     pub is_dry_run: bool,
 }
 
-/// The rules of a policy. There are no wildcards, so that a new rule gets no action by its name.
+/// Selects the rules to which a policy applies. There are no wildcards, so that a new rule cannot
+/// trigger an action merely because its name matches a pattern.
 #[derive(Debug, Clone, PartialEq)]
 pub enum RuleSelector {
     Name(String),
@@ -366,8 +368,8 @@ fn check_condition(text: &Located<String>, document: &mut Document) {
     }
 }
 
-/// Returns whether a field follows from the process table alone. The environment does not, because it
-/// is captured only if a rule reads it.
+/// Returns whether the condition `when` of a policy may use a field, which must follow from the
+/// process table alone. The environment does not, because it is captured only if a rule reads it.
 fn is_usable(reference: &FieldRef) -> bool {
     let field = reference.field();
     let is_of_process = matches!(

@@ -34,7 +34,7 @@ const SPOOL_SIZE_DEFAULT: ByteSize = ByteSize(512 << 20);
 /// The spool needs room for one segment; a smaller spool could not hold a single batch.
 const SPOOL_SIZE_MIN: ByteSize = ByteSize(1 << 20);
 const SPOOL_DIRECTORY_DEFAULT: &str = "/var/lib/tiercel/spool";
-/// Holds a week of a host with two commands a second.
+/// This size holds the entries of one week on a host that runs two commands a second.
 const JOURNAL_SIZE_DEFAULT: ByteSize = ByteSize(128 << 20);
 const JOURNAL_SIZE_MIN: ByteSize = ByteSize(1 << 20);
 const JOURNAL_AGE_DEFAULT: TimeSpan = TimeSpan(Duration::from_hours(7 * 24));
@@ -138,7 +138,8 @@ pub(super) fn validate(raw: RawConfig, host_name: &str, document: &mut Document)
     }
 }
 
-/// Returns `None` if the journal is disabled, or if nothing would ever read it.
+/// Validates the section `journal`. Returns `None` if the journal is disabled, or if nothing would
+/// ever read it because there is neither an uplink nor a `json_file`.
 fn journal(
     raw: RawJournal,
     uplink: Option<&UplinkConfig>,

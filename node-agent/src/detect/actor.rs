@@ -317,7 +317,8 @@ impl Handler<KernelEventBatch> for DetectActor {
         self.metrics.queued.decrement(1);
         let events = batch.len();
 
-        // The events of a probe have arrived where they had to, and are not evaluated.
+        // The events of a probe only test that capture reaches this actor. Their arrival is noted,
+        // and no rule evaluates them.
         if let Some(RuleSubscribers { capabilities, .. }) = &self.subscribers {
             for event in batch.extract_if(.., |event| event.is_probe()) {
                 capabilities.note_probe(&event);

@@ -1,7 +1,8 @@
 //! Holds back alerts and events until the files of their processes are hashed.
 //!
-//! An alert from warning up gets the hashes of its executable and its script. An event waits only
-//! if a rule reads a hash. Whatever needs no hash passes those that wait.
+//! An alert with the priority warning or a more severe one gets the hashes of its executable and
+//! its script. An event waits only if a rule reads a hash. Alerts and events that need no hash
+//! overtake those that wait.
 //!
 //! Overflow policy: after its time limit, or if too many wait, an item goes on without the hash
 //! and is counted. Nothing is dropped.
@@ -17,8 +18,9 @@ use tiercel_detection::field::{Class, FieldId};
 use crate::enrich::{OnDemandState, Sha256};
 use crate::respond::Alerted;
 
-/// An alert only lacks a detail without its hash, but an event can miss a rule. So an event waits
-/// at least this long, which is about twice the time for the largest file.
+/// The shortest time limit for an event that waits for a hash: about twice the time to hash the
+/// largest file. Without its hash, an alert only lacks a detail, but an event can fail to match a
+/// rule.
 const EVENT_TIMEOUT_MIN: Duration = Duration::from_secs(2);
 
 /// The limit for waiting alerts, and the limit for waiting events.

@@ -102,8 +102,8 @@ impl Detector {
         self.pending = PendingEvents::new(u32::try_from(ticks).unwrap_or(u32::MAX));
     }
 
-    /// Adds the hashes of their executable and script to alerts from warning up, which wait for
-    /// them at most for this time. With zero, which is the default, alerts get no hashes.
+    /// Sets how long an alert of priority warning or higher waits for the hashes of its executable
+    /// and its script. With zero, which is the default, alerts get no hashes.
     pub fn set_hash_timeout(&mut self, timeout: Duration) {
         self.awaiting_hashes.set_alert_timeout(timeout);
     }
@@ -119,7 +119,8 @@ impl Detector {
         self.journal.as_ref()
     }
 
-    /// Passes all alerts to the policies of response from now on, and returns their records as alerts.
+    /// Passes all alerts to the response policies from now on. The detector then also returns the
+    /// record of each response as an alert.
     pub fn set_response(&mut self, mut policies: Policies) {
         policies.set_rules(self.engines.rules());
         self.response = Some(policies);

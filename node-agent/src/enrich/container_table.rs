@@ -340,7 +340,8 @@ impl Containers {
         };
         self.by_state(describe::from_state(&state), host);
 
-        // The entry has expired from the start, because the state file says more if it exists.
+        // The entry is inserted as already expired, so that the next lookup still tries the state
+        // file of the runtime, which has more metadata.
         let cgroup = Cgroup {
             container_id: Some(name.clone()),
             valid_until_ns: Some(0),

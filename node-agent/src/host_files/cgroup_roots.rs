@@ -7,12 +7,13 @@ use super::{host_proc, nested_pid_namespace};
 
 /// Returns the paths at which this process finds the cgroup that contains all processes of the node.
 ///
-/// In a container, `/sys/fs/cgroup` is often only the cgroup of that container. Programs there
-/// would be attached without an error, and would see no other process.
+/// In a container, `/sys/fs/cgroup` is often only the cgroup of that container. BPF programs could
+/// be attached to that cgroup without an error, but would see no process outside the container.
 pub(crate) fn cgroup_roots() -> impl Iterator<Item = PathBuf> {
     let init = host_proc().join("1");
-    // Every cgroup but the root of the kernel has a type. A node that is itself a container has
-    // another root, which is the one that its init sees.
+    // Every cgroup has the file `cgroup.type`, except for the kernel's root cgroup. On a node that
+    // is itself a container, the wanted cgroup is a different one: the root that the node's init
+    // sees.
     let is_root = |directory: &PathBuf| !directory.join("cgroup.type").exists();
     let is_nested = nested_pid_namespace().is_some();
 

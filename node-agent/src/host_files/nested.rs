@@ -46,8 +46,8 @@ pub(crate) fn is_agent_alone() -> bool {
         return false;
     }
 
-    // The line is the agent and its ancestors. It does not reach init if one of them has entered
-    // from outside.
+    // `line` has the PIDs of the agent and of its ancestors. It does not include init if one of
+    // these processes has entered the node from outside.
     let agent = own_host_pid();
     let line: Vec<u32> = std::iter::successors(Some(agent), |pid| parent_of(*pid)).collect();
     let starters = if line.contains(&INIT) {

@@ -1,7 +1,8 @@
 //! Finds what an origin did before its first warning.
 //!
-//! The backlog reaches back until the origin was quiet for an hour, as an incident reaches forward. So
-//! it has the slow beginning of an intrusion, but not yesterday's work of the same login.
+//! These earlier entries are the *backlog*. It reaches back to the last time that the origin did
+//! nothing for an hour, and at most 24 hours. So it has the slow beginning of an intrusion, but not
+//! yesterday's work of the same login.
 
 use std::cmp::Reverse;
 use std::ops::ControlFlow;
@@ -25,13 +26,13 @@ pub(super) const ENTRIES_MAX: usize = 600;
 /// Limit for the gaps of a backlog. The latest ones are kept.
 const GAPS_MAX: usize = 20;
 
-/// Limit for reading. New entries wait meanwhile.
+/// Limit for the time that reading one backlog takes. The journal writes no new entries meanwhile.
 const TIME_MAX: Duration = Duration::from_millis(300);
 
 /// Which entries are wanted.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Wanted {
-    /// As entries have it.
+    /// The origin, encoded as in the field `origin` of an entry.
     pub(super) origin: Bytes,
     /// The process trees that have alerted.
     pub(super) tree_pids: Vec<u32>,
@@ -133,7 +134,8 @@ impl Found {
         let gaps = self.gaps.into_iter();
         let mut entries = Vec::from_iter(gaps.filter(|gap| gap.time_unix_micros > began));
         if self.is_cut {
-            // The list of the others is complete from its oldest entry on.
+            // Older entries were left out, so the gap gets the time of the oldest entry that is
+            // kept in `others`, or in `relatives` if `others` is empty.
             let complete_from = self.others.last().or(self.relatives.last());
             let time = complete_from.map_or(self.oldest_micros, |entry| entry.time_unix_micros);
             entries.push(gap(time, "earlier activity was too much to send"));

@@ -110,7 +110,7 @@ impl EntryBuilder {
     }
 }
 
-/// Compares all that [`origin_of`] reads of two processes.
+/// Returns whether two processes agree in every attribute that [`origin_of`] reads.
 pub(crate) fn have_same_origin(one: &Process, other: &Process) -> bool {
     one.origin.as_ref().map(Arc::as_ptr) == other.origin.as_ref().map(Arc::as_ptr)
         && one.container.as_ref().map(Arc::as_ptr) == other.container.as_ref().map(Arc::as_ptr)
@@ -158,8 +158,9 @@ pub(crate) fn origin_of(process: &Process, redactor: Option<&Redactor>) -> Origi
     OriginFields::of(&alert)
 }
 
-/// Returns the fields of an origin that stay the same for a process. Below tmux and the like, the address
-/// in an alert is that of the logins that are open at the moment. Such an origin also has a name.
+/// Returns the fields of an origin that stay the same during the life of a process. In a shared
+/// session such as tmux, `origin.address` lists the logins that are open at the moment, so that
+/// field is removed. Such an origin is recognised by having `origin.name` as well.
 pub(crate) fn lasting_part(origin: &OriginFields) -> OriginFields {
     let mut origin = origin.clone();
     if origin.fields.contains_key("origin.name") {
@@ -168,7 +169,8 @@ pub(crate) fn lasting_part(origin: &OriginFields) -> OriginFields {
     origin
 }
 
-/// Returns an origin as entries have it. The result is never empty, so it can be searched for.
+/// Encodes an origin for the field `origin` of an entry. The result is never empty, so a block of
+/// entries can be searched for these bytes.
 pub(super) fn encode_origin(origin: &OriginFields) -> Bytes {
     let mut origin = lasting_part(origin);
     for value in origin.fields.values_mut() {

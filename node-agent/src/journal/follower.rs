@@ -30,15 +30,17 @@ const QUIET_MICROS: u64 = 3_600 * SECOND_MICROS;
 /// Limit for the followed origins. Beyond it, the one with the oldest alert is given up.
 const ORIGINS_MAX: usize = 100;
 
-/// Limit for the encoded entries that wait. An origin may add to them while it has less than is free.
+/// Limit for the encoded size of all entries that wait to be sent. An origin may queue another
+/// entry only while its own waiting entries take fewer bytes than are still free.
 const WAITING_BYTES_MAX: usize = 1 << 20;
 
 /// Limit for the process trees and for the rules that are remembered for an origin.
 const REMEMBERED_MAX: usize = 32;
 
-/// Any entries of an origin are sent at this rate, and this many in a row. Beyond that, the same
-/// budget applies a second time to entries that are no repetition, and a third time to those of the
-/// process trees that have alerted. So a loop hides no command, and a busy service hides no intruder.
+/// The rate and the burst of each of the three budgets of an origin. The first budget is for any
+/// entry. When it is used up, the second admits entries that repeat no earlier entry. The third
+/// admits such new entries only from the process trees that have alerted. So a loop hides no
+/// command, and a busy service hides no intruder.
 const ENTRIES_PER_SECOND: f64 = 0.5;
 const ENTRIES_BURST: f64 = 1_000.0;
 
@@ -52,8 +54,9 @@ const RETRY_PAUSE_MICROS: u64 = 2 * SECOND_MICROS;
 /// Entries that were left out are reported at most this often.
 const GAP_PAUSE_MICROS: u64 = 10 * SECOND_MICROS;
 
-/// After the cluster has refused an origin, its known rules do not start another attempt for this
-/// long. The pause doubles while the refusals go on, as they do for a silenced rule.
+/// After the cluster has refused the activity of an origin, the next attempt waits this long,
+/// unless a rule that is new for the origin raises a warning. The pause doubles with each further
+/// refusal. Refusals keep coming if the rule is silenced, for example.
 const REFUSAL_PAUSE_MICROS_MIN: u64 = 2 * SECOND_MICROS;
 const REFUSAL_PAUSE_MICROS_MAX: u64 = 300 * SECOND_MICROS;
 
@@ -77,7 +80,8 @@ enum Phase {
     /// The backlog must be read before anything is sent.
     Starting,
     Sending,
-    /// The cluster has refused the origin. With `has_warning`, there is another attempt at that time.
+    /// The cluster has refused the origin's activity. If another warning has come since
+    /// (`has_warning`), there is a new attempt at `until_micros`.
     Refused {
         until_micros: u64,
         has_warning: bool,
@@ -181,10 +185,11 @@ impl Follower {
         }
     }
 
-    /// Ends what is over, and returns an origin whose backlog is needed. The caller passes that to
-    /// [`Self::start`] before it offers further entries.
+    /// Removes the origins that are no longer followed, and returns an origin whose backlog is
+    /// needed. The caller passes that backlog to [`Self::start`] before it offers further entries.
     pub(super) fn advance(&mut self, now_micros: u64) -> Option<Wanted> {
-        // After an outage of the cluster, the alerts arrive late and the entries are still wanted.
+        // An origin stays beyond its quiet hour while it has entries to send. After an outage, the
+        // cluster receives the alerts late, and still needs these entries.
         self.origins.retain(|_, followed| {
             let has_work = followed.phase == Phase::Starting || !followed.waiting.is_empty();
             has_work || followed.is_running(now_micros)
@@ -340,7 +345,9 @@ impl Followed {
         match &mut self.phase {
             Phase::Refused { .. } if is_new_rule => self.phase = Phase::Starting,
             Phase::Refused { has_warning, .. } => *has_warning = true,
-            // While the refusals go on, a known rule is no reason to doubt the next one.
+            // If `has_new_warning` is set, a refusal of the message in flight causes a retry,
+            // because this warning may have begun an incident. A rule that has warned before sets
+            // the flag only if the cluster has stored entries since its last refusal.
             Phase::Starting | Phase::Sending => {
                 self.has_new_warning |= is_new_rule || self.progress.stored_micros > 0;
             }
@@ -404,7 +411,7 @@ impl Followed {
     }
 
     fn push(&mut self, mut entry: JournalEntry) {
-        // The message names the origin once.
+        // The `Activity` message has the origin, so its entries need not repeat it.
         entry.origin = Bytes::new();
         self.waiting_bytes += entry.encoded_len();
         self.waiting.push_back(entry);

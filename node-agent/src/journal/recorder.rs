@@ -16,15 +16,16 @@ use tiercel_proto::v1::OriginFields;
 
 use crate::enrich::Hashes;
 
-/// Limit for the memory that the events keep in use while they wait for the thread of the journal, which
-/// takes them ten times a second. It is room for some 10,000. Only execs may use the second half.
+/// Limit for the memory of the events that wait for the thread of the journal, which takes them ten
+/// times a second. About 10,000 events fit. Once half of the limit is used, only execs are queued.
 const WAITING_BYTES_MAX: usize = 12 << 20;
 
-/// What a process takes besides its texts, and what each of its arguments does.
+/// Estimates of memory: for a process without its texts, and for each of its arguments and
+/// environment variables.
 const PROCESS_BYTES: usize = 1_000;
 const ARGUMENT_BYTES: usize = 48;
 
-/// Limit for the origins with alerts that wait for that thread.
+/// Limit for the triggers that wait for the thread of the journal.
 const TRIGGERS_MAX: usize = 256;
 
 /// How many connections and files are remembered, so that a process repeating them adds no entries.
@@ -129,7 +130,7 @@ impl Queue {
 pub struct Recorder {
     queue: Arc<Queue>,
     hashes: Arc<Hashes>,
-    /// For reading fields. No field that is read here depends on it.
+    /// `EventView` requires a context, although no field that the recorder reads depends on it.
     context: OutputContext,
     /// The hashes of recent actions, each in the slot that its value selects.
     remembered: Box<[u64]>,
@@ -306,7 +307,8 @@ impl Trigger {
     pub fn of_all(alerts: &[Alert]) -> Vec<Self> {
         let mut alerts = Vec::from_iter(alerts.iter().filter(|it| !it.processes.is_empty()));
 
-        // Most alerts of a flood end here.
+        // Consecutive alerts of the same rule and process tree need only one trigger. This removes
+        // most alerts of a flood.
         alerts.dedup_by(|one, other| {
             one.rule == other.rule && one.processes[0].tree == other.processes[0].tree
         });

@@ -29,7 +29,8 @@ const START_MICROS: u64 = 30_000_000;
 /// What a search looks for.
 #[derive(Debug)]
 pub(super) struct Needle {
-    /// The text as given. Hashes and domains are recorded in lower case, so they have that form too.
+    /// The spellings that are searched: the text as given and, for a hash, a domain or an IP
+    /// address, also the form in which the journal records it, such as lower case.
     forms: Vec<Finder<'static>>,
     /// Whether the text must not be a part of a longer name, as `192.0.2.1` is of `192.0.2.17`.
     is_whole: bool,
@@ -196,8 +197,9 @@ impl Search {
     fn finish(self) -> JournalMatches {
         let mut result = self.result;
 
-        // A new journal begins with the gap before the first start of the agent, or with events of the
-        // moment before that gap was written. Such a journal has no gap, but is that much shorter.
+        // Each start of the agent writes a gap entry, so a new journal has a gap at its beginning,
+        // or just after its first few events. A gap that early does not set `has_gaps`. Instead,
+        // the result says that the journal reaches back only to that gap.
         let gap = self.latest_gap_micros;
         if gap > result.back_to_unix_micros + START_MICROS {
             result.has_gaps = true;

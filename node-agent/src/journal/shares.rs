@@ -17,7 +17,7 @@ const PER_SECOND: f64 = 1.0 / 6.0;
 /// have this many shares together.
 const SHARES_OF_USER: f64 = 4.0;
 
-/// An entry counts once more for each time that it has this size.
+/// An entry uses one unit of a share, plus one for every `ENTRY_BYTES` of its encoded size.
 const ENTRY_BYTES: usize = 512;
 
 /// Limit for the origins, and for the users, whose use of their share is known. Beyond it, all of them

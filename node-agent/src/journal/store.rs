@@ -39,13 +39,15 @@ const BLOCK_BYTES: usize = 96 << 10;
 const SEGMENT_BYTES_MAX: u64 = 1 << 20;
 const SEGMENTS_MIN: u64 = 8;
 
-/// An open segment is also sealed at this fraction of the age limit. Entries are deleted that much late.
+/// An open segment is also sealed when its age reaches the age limit divided by this number. The
+/// age limit counts from the sealing, so an entry can outlive the limit by that time.
 const AGE_PARTS: u32 = 7;
 
 /// Larger files are not ours, and are not read completely.
 const FILE_BYTES_MAX: u64 = 4 * SEGMENT_BYTES_MAX;
 
-/// Higher levels need several times the memory, and save a tenth.
+/// The level of zstd. Higher levels need several times the memory, and save only a tenth of the
+/// size.
 const COMPRESSION_LEVEL: i32 = 1;
 
 /// Each file counts with a multiple of this size, as it does for most file systems.
@@ -126,7 +128,8 @@ impl Reader {
         stream: Stream,
         mut visit: impl FnMut(Block<'_>) -> ControlFlow<()>,
     ) -> io::Result<bool> {
-        // The list is read first. If the open segment is sealed meanwhile, no entry is seen twice.
+        // The sealed segments are listed before the open segment is read. So no entry is visited
+        // twice if the open segment is sealed in between.
         let mut sealed = self.sealed()?;
         sealed.retain(|segment| segment.stream == stream);
         let older = sealed.into_iter().rev().map(|segment| segment.path);
@@ -473,8 +476,9 @@ impl Store {
         Ok(())
     }
 
-    /// Deletes the segments that are too old, and the oldest ones above the size limit. The excess goes
-    /// first, but keeps a quarter of the size: it has the latest entries of the busy origins.
+    /// Deletes the segments that are too old, and then the oldest ones until the journal fits its
+    /// size limit. Segments of `Stream::Excess` are deleted first, but only while that stream takes
+    /// more than a quarter of the room, because it has the latest entries of the busy origins.
     fn apply_limits(&mut self) -> io::Result<()> {
         let sealed = self.reader.sealed()?;
         let lacks_segments = sealed.len() < std::mem::take(&mut self.sealed_count);

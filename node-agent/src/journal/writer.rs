@@ -29,7 +29,8 @@ use crate::metrics::{counter, gauge};
 use crate::uplink::UplinkHandle;
 use crate::uplink::spool::atomic_file::{self, Durability, FILE_MODE};
 
-/// The pause between two rounds. An intruder who kills the agent erases about this much.
+/// The pause between two rounds of writing. If an intruder kills the agent, the events of about
+/// this period never reach the files.
 const ROUND_PAUSE: Duration = Duration::from_millis(100);
 
 /// How long an exec waits for its hashes, which can take seconds on an overloaded node. Later entries
@@ -41,7 +42,7 @@ const HELD_MAX: usize = 512;
 /// segment.
 const STEP_ENTRIES_MAX: usize = 64;
 
-/// A lasting loss leaves one gap in this time.
+/// While events keep being lost, a gap entry is written at most this often for each reason.
 const GAP_PAUSE: Duration = Duration::from_secs(10);
 
 /// How often the progress of the followed origins is saved at most.
@@ -114,7 +115,7 @@ pub(super) struct Writer {
     gaps_at: Instant,
 
     follower: Follower,
-    /// The answer to the activity that the uplink has.
+    /// Receives the cluster's answer to the activity that was last passed to the uplink.
     answer: Option<oneshot::Receiver<Outcome>>,
     saved: Vec<Progress>,
     saved_at: Instant,
@@ -280,7 +281,8 @@ impl Writer {
         }
         self.follower.offer(entries);
 
-        // The followed origins have lost nothing, so the gap of a failed disk is only for the files.
+        // If the previous write has failed, the files get a gap entry. The follower does not,
+        // because it has received all entries in memory.
         let gap_of_disk = self.gap_of_disk();
         let written = self.store.append(gap_of_disk.as_slice());
         self.write_error = written.and_then(|()| self.store.append(entries)).err();

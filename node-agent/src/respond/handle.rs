@@ -242,7 +242,8 @@ impl ResponderHandle {
         }
     }
 
-    /// An isolation has ended with the responder, but nothing else would end a pause.
+    /// Ends the pauses that a dead responder has left behind, and records that. Isolations end by
+    /// themselves when the responder exits, but a paused cgroup would stay frozen.
     fn undo_actions_of_dead_responder(&self) {
         error!("{HAS_ENDED}");
         match responder::undo_abandoned(&self.config.settings.directory) {

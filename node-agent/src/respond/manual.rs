@@ -74,7 +74,8 @@ impl ResponderHandle {
             .collect()
     }
 
-    /// Has an action checked and taken. `table` are the running processes.
+    /// Passes a person's request to the responder, which checks it and takes the action. `table`
+    /// has the running processes.
     ///
     /// # Errors
     /// If there is no decision before the deadline.

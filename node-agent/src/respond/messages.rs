@@ -133,7 +133,8 @@ pub(super) enum Cause {
         dry_run: Option<String>,
     },
     Person {
-        /// The two parts of the ticket that the request has repeated.
+        /// `run` and `issued_boot_ns` are the ticket, which the agent has issued with its offer and
+        /// the request has sent back. The responder refuses an old ticket, or one of another run.
         run: u64,
         issued_boot_ns: u64,
         is_preview: bool,

@@ -197,7 +197,9 @@ impl Policies {
                 let view = EventView::new(&event, &self.context);
                 let holds = when.holds(&view);
 
-                // While data of a pod is missing, a milder policy may only seem not to match.
+                // In a pod, a condition can be false only because metadata is still missing. A
+                // later, possibly harsher policy must not act instead, so the missing field is a
+                // doubt even if this policy does not match.
                 if holds || is_in_pod {
                     doubt = doubt.or_else(|| missing_field(when, &view, alerted.process));
                 }
@@ -241,7 +243,8 @@ impl Policies {
             return;
         }
 
-        // Most alerts of a flood end here.
+        // If the previous alert had the same origin, the responder has been told already. This
+        // shortcut saves building the origin for most alerts of a flood.
         let is_recent = |at: &Instant| at.elapsed() < OFFENDER_PAUSE;
         if let Some((latest, at)) = &self.latest_offender
             && is_recent(at)
@@ -302,8 +305,8 @@ impl Policies {
     }
 }
 
-/// Returns why an alert is not certain enough for an automatic action. An exception of its rule may not
-/// have applied for the same reason.
+/// Returns why an alert is not certain enough for an automatic action: data of its event is missing
+/// or could be forged. With the true data, an exception of the rule might have prevented the alert.
 fn doubt_about(alerted: Alerted<'_>) -> Option<String> {
     // Any user can name a cgroup like a container, and must not escape all policies that way.
     let is_believed = !is_managed_by_user(&alerted.process.cgroup);
@@ -325,8 +328,9 @@ fn doubt_about(alerted: Alerted<'_>) -> Option<String> {
     Some(reason.to_owned())
 }
 
-/// A comparison with a missing value is false, so its negation holds for the wrong reason. Only a label
-/// may be missing, if the labels are known.
+/// Returns a reason not to act if the condition `when` tests a field that has no value. A
+/// comparison with a missing value is false, so its negation would hold for the wrong reason. A
+/// missing label is no such reason, provided that the labels are known.
 fn missing_field(when: &Condition, view: &EventView<'_>, process: &Process) -> Option<String> {
     let container = process.container.as_deref();
     let knows_labels = |class| {

@@ -20,7 +20,8 @@ const BUDGET_RULE: &str = "Tiercel response budget used up";
 
 const SUMMARY_PERIOD: Duration = Duration::from_mins(1);
 
-/// Limit for the kinds that are summarised separately. All further ones differ only by action and result.
+/// Limit for the kinds of decisions that are summarised separately. Beyond it, decisions of further
+/// kinds share one summary if they have the same action and result.
 const KINDS_MAX: usize = 128;
 
 /// Limit for the records that wait for detection.
@@ -58,15 +59,15 @@ struct Waiting {
 pub(super) struct Records {
     waiting: Vec<Waiting>,
     summaries: BTreeMap<Kind, Summary>,
-    /// The reason, until the alert about the budget is taken.
+    /// Which limit of the budget was reached. It is set until `take_budget_alert` raises the alert.
     used_up_budget: Option<String>,
 }
 
 /// Which records may leave.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Release {
-    /// Alerts still wait for their hashes. Their records stay behind them, because the cluster needs the
-    /// incident first.
+    /// Only the records that have waited for `ALERT_WAIT_MAX`. This applies while alerts wait for
+    /// their hashes: a record must follow its alert, because the cluster needs the incident first.
     Overdue,
     Due,
     /// The agent stops.
@@ -93,7 +94,8 @@ impl Records {
         self.used_up_budget = Some(reason);
     }
 
-    /// Returns false if the decision is the first of its kind.
+    /// Counts a decision in the summary of its kind. Returns false if the decision is the first of
+    /// its kind, which the caller must record in full.
     fn summarise(&mut self, entry: &Entry, now: Instant) -> bool {
         let record = &entry.record;
         let mut kind = Kind {

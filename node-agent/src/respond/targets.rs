@@ -163,8 +163,9 @@ impl Suspect<'_> {
         }
     }
 
-    /// The table also knows the descendants that have left their parents, as daemons do. The logins
-    /// and jobs of a server that the process has once started are not among them.
+    /// Selects the process and its descendants, including those that have left their parents, as
+    /// daemons do. If the process has once started a server such as sshd or cron, the logins and
+    /// jobs of that server are not selected.
     fn with_descendants(self, table: &[Arc<Process>]) -> Selection {
         let root = self.process;
         let is_descendant = |other: &&Arc<Process>| {
@@ -192,7 +193,8 @@ impl Suspect<'_> {
             other.is_some_and(|other| is_same_login(origin, other))
         };
 
-        // A tmux that was started in a session belongs to that session. Anything else in it does not.
+        // The cgroup of a session is hit as a whole only if each process in it belongs to this
+        // login or to a shared session such as tmux.
         let is_own = |session: &&str| {
             let mut inside = table.iter().filter(|it| is_within(&it.cgroup, session));
             inside.all(|process| {
@@ -314,7 +316,8 @@ fn identity(process: &Process) -> Identity {
     Identity {
         pid: process.key.pid,
         exe_path: process.exe_path.to_string(),
-        // The table lacks the user namespace, in which another user could have mounts of its own.
+        // Only a process of root counts. Another user could have mounts of its own in a user
+        // namespace, and the process table does not record user namespaces.
         is_of_host: is_root && process.container.is_none() && process.pid == process.virtual_pid,
         is_root,
         is_below_agent: false,

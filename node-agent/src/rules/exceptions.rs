@@ -1,7 +1,8 @@
 //! The exceptions from the cluster, which are a layer over whatever rules the node has.
 //!
-//! An exception tests the finished alert, as the search in the history did with which it was checked.
-//! So it changes no rule, and it excludes exactly the kind of alerts that the analyst has seen.
+//! An exception is tested against the finished alert, just as it was tested against the alerts in
+//! the history when the analyst checked it. So it changes no rule, and it excludes exactly the kind
+//! of alerts that the analyst has seen.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -118,7 +119,9 @@ impl Exceptions {
             status: ExceptionsStatus::default(),
         };
 
-        // Without a certificate, the hosts cannot be checked. The cluster sends the exceptions again.
+        // An exception can be limited to certain hosts, and the name of this host is in its
+        // certificate. Without a certificate, the agent waits until the cluster sends the
+        // exceptions again.
         let saved = fs::read(exceptions.saved_file.path()).unwrap_or_default();
         if exceptions.credentials.get().is_some()
             && let Ok(saved) = UseExceptions::decode(&*saved)
@@ -138,7 +141,8 @@ impl Exceptions {
         let before = self.active.descriptions();
         self.activate(wanted);
 
-        // A full disk still permits the removal, so a restart does not bring an old exception back.
+        // The old file is removed first, which works even on a full disk. So if the write fails, a
+        // restart does not bring an old exception back.
         self.saved_file.save(None);
         self.saved_file.save(Some(wanted.encode_to_vec()));
 

@@ -135,7 +135,7 @@ impl RuleChanges {
         }
     }
 
-    /// Returns the other changes, if there are any.
+    /// Returns these changes without the removed rules; `None` if no change remains.
     pub(super) fn without_removals(mut self) -> Option<Self> {
         self.removed.clear();
         let has_changes = self.lists().next().is_some();

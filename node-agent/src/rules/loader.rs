@@ -189,7 +189,8 @@ impl RuleLoader {
             Pulled::Unused | Pulled::Files(_) => return self.reload(),
             // Changes are reported against the previous run, not against the stand-in rules.
             Pulled::Pending => self.status.inventory = Inventory::default(),
-            // The stand-in rules were reported, but it is no loss that they make way now.
+            // The stand-in rules are in the reported inventory. Their removal is expected, so it is
+            // left out of the changes below.
             Pulled::Missing => {}
         }
         match self.start() {

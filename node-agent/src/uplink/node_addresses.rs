@@ -85,8 +85,8 @@ fn ipv4_addresses(trie: &str, routes: &str) -> Vec<IpAddr> {
         }
     }
 
-    // Some clouds give a node a single address without a subnet. Many such addresses are those of
-    // Kubernetes services, which kube-proxy adds to every node.
+    // Some clouds give a node a single address without a subnet, so a few such addresses are kept.
+    // If there are many, they belong to Kubernetes services, which kube-proxy adds to every node.
     if without_subnet.len() <= ADDRESSES_MAX / 2 {
         addresses.append(&mut without_subnet);
     }

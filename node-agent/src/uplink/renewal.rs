@@ -23,7 +23,8 @@ const DAY: Duration = Duration::from_hours(24);
 /// A certificate is renewed six days before it expires, that is, one day after it was issued.
 const RENEW_BEFORE: Duration = DAY.saturating_mul(6);
 
-/// Failed renewals are a warning from this time before the expiration, that is, after one day.
+/// Failed renewals cause a warning once the certificate expires within this time, that is, after
+/// renewals have failed for one day.
 const WARN_BEFORE: Duration = DAY.saturating_mul(5);
 
 /// A certificate that an operator has to renew is a warning from this time before the expiration.

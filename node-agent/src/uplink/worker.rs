@@ -41,7 +41,8 @@ const SYNC_INTERVAL: Duration = Duration::from_millis(500);
 /// The status that the worker updates after each step.
 pub(super) type SharedStatus = Arc<Mutex<UplinkStatus>>;
 
-/// The latest messages about rule bundles and exceptions in both directions. Clones share them.
+/// Holds the latest rule bundle and exceptions that the cluster has asked the agent to use, and the
+/// status of the bundle that the agent reports back. All clones share these values.
 #[derive(Debug, Clone, Default)]
 pub struct BundleExchange {
     wanted: watch::Sender<Option<v1::UseBundle>>,
@@ -389,7 +390,7 @@ impl Worker {
             forward_response::Kind::ActivityAck(ack) => {
                 let attempt = Some(self.attempt);
                 let activity = self.activity.take_if(|it| it.sent_on == attempt)?;
-                // The journal may have stopped.
+                // Sending the answer fails if the journal has stopped, which is harmless.
                 activity.answer.send(ack.outcome()).unwrap_or_default();
                 None
             }
@@ -398,8 +399,9 @@ impl Worker {
         }
     }
 
-    /// Gives a stream whose IDs may belong to other alerts new IDs. Returns the input that makes the
-    /// state machine send its alerts again.
+    /// Gives the unacked alerts of a stream new IDs, because the cluster may have other alerts
+    /// under their current IDs. Returns the input that makes the state machine send the alerts
+    /// again.
     fn resolve_conflict(&mut self, stream: StreamId, reason: &str) -> Input {
         tracing::warn!(%stream, reason, "sending the unacked alerts under new IDs");
         self.counters.rejected += 1;
@@ -475,8 +477,9 @@ impl Worker {
         }
     }
 
-    /// Puts activity behind all alerts that have come so far. So it never arrives before the alert that
-    /// begins its incident, and yet a steady stream of alerts cannot hold it back for ever.
+    /// Queues activity from the journal behind all alerts that the uplink has received so far. The
+    /// activity thus never reaches the cluster before the alert that begins its incident. It does
+    /// not wait for later alerts, so a steady stream of alerts cannot delay it for ever.
     fn queue_activity(&mut self, mut activity: PendingActivity) {
         for _ in 0..self.bulk.len() {
             self.append_bulk(1);
@@ -604,7 +607,7 @@ impl Worker {
             spool_id: self.spool.id().0.to_vec().into(),
             generation: self.spool.generation().0,
             kernel_release: self.kernel_release.clone(),
-            // The connection finds this out.
+            // The connection replaces this value before it sends the hello.
             is_kubernetes_node: false,
         }
     }

@@ -1,4 +1,5 @@
-//! Containers are recognised in each layout of cgroups, and have names however short they are.
+//! The agent recognises containers in each layout of cgroups. It knows the names of their users and
+//! groups even if a container has already exited.
 
 use nix::sys::signal::Signal;
 

@@ -53,7 +53,8 @@ asking.sendto(b'ID\\1\\0\\0\\1' + bytes(6) + bytes([len(label)]) + label.encode(
 asking.recv(512)
 socket.socket().connect_ex(('192.0.2.7', int(port)))";
 
-/// Sends a packet to another port between `connect` and the query, to shake off the agent.
+/// Tries to hide a DNS query from the agent: between the `connect` to the resolver and the query,
+/// the script sends a packet to another port through the same socket.
 const DETOUR: &str = "import socket
 asking = socket.socket(socket.AF_INET, socket.SOCK_DGRAM)
 asking.connect(('127.0.0.11', 53))
@@ -153,7 +154,8 @@ fn queries_and_answers_of_common_clients_have_their_process() {
         }
         expect(&agent, "Repeated", "busybox");
 
-        // The server has received and sent the same packets, but has asked nothing.
+        // The server, dnsmasq, has received and sent the same packets as its clients. It has made
+        // no query of its own, so no alert may name it.
         let all = [messages(&agent, "Query"), messages(&agent, "Answer")].concat();
         assert!(
             !all.iter().any(|message| message.ends_with("dnsmasq")),
@@ -189,8 +191,8 @@ fn connection_has_the_name_that_was_asked_for() {
                 "evil.test 2",
                 "good.test 3",
                 "alias.test 4",
-                // These two processes have no answer of a resolver, so the latest one of their
-                // network names the address.
+                // These two processes have not received an answer from a resolver themselves. So
+                // the address gets its name from the latest answer in their network namespace.
                 "alias.test 5",
                 "alias.test 6",
             ]

@@ -25,7 +25,8 @@ const CHANGE: &str = "import mmap, sys
 with open(sys.argv[1], 'r+b') as file, mmap.mmap(file.fileno(), 0) as mapped:
     mapped[-1] ^= 1";
 
-/// Starts an agent. Its directory has `shell`, a program that is unlike any other.
+/// Starts an agent. Its directory contains the program `shell`: a copy of dash with a line
+/// appended, so that no other file has the same hash.
 fn start(place: Place, shell: &mut Shell) -> Agent {
     let folder = tempfile::tempdir().unwrap();
     fs::create_dir_all(folder.path().join("rules.d")).unwrap();
@@ -108,7 +109,8 @@ fn short_command_that_has_entered_a_container_has_its_hash() {
     let mut shell = Shell::start();
     let agent = start(Place::Host, &mut shell);
 
-    // As with `docker exec`, no ancestor of the command can see its file.
+    // The command runs a program that exists only in the mount namespace that `nsenter` enters. As
+    // with `docker exec`, no ancestor of the command can see that program.
     shell.run(
         "mkdir inside
          unshare --mount sh -ec 'mount -t tmpfs none inside; cp shell inside; : >ready; sh wait.sh entered' &
@@ -128,8 +130,8 @@ fn program_that_was_changed_through_a_mapping_has_its_new_hash() {
     let mut shell = Shell::start();
     let agent = start(Place::Host, &mut shell);
 
-    // The file is on tmpfs, in a mount namespace of its own. The last command keeps the arguments of
-    // the outer shell from ending with the mark of the rule.
+    // The program is on tmpfs, in a mount namespace of its own. The rule matches arguments that end
+    // with `loud`, so the final `:` keeps the outer shell from matching too.
     shell.run(
         "mkdir memory; unshare --mount sh -ec 'mount -t tmpfs none memory; cp shell memory
            memory/shell -c \". ./wait.sh\" before-loud

@@ -17,7 +17,7 @@ set -- unshare --pid --fork --kill-child --mount-proc sh -c '
   wait' init "$@"
 "#;
 
-/// The same for a container that has nothing but the agent.
+/// Makes the agent's command line (`$@`) start a container whose only process is the agent.
 const ONLY_AGENT: &str = r#"set -- unshare --pid --fork --kill-child --mount-proc "$@""#;
 
 /// Reports reads of `/etc/shadow` with the identity of the reader and of its parent.
@@ -60,8 +60,8 @@ fn each_node_reports_only_its_own_processes_with_their_own_ids() {
     }
     let nodes = [("a", start_node(NODE)), ("b", start_node(NODE))];
 
-    // In a third namespace, a process changes a limit of its own process 3. That is the number of
-    // both agents, but neither is meant.
+    // In a third PID namespace, `prlimit` changes a limit of the process with PID 3. Each agent
+    // also has PID 3 in its own namespace, but must not report this as an access to itself.
     let status = Command::new("unshare")
         .args(["--pid", "--fork", "--kill-child", "sh", "-c"])
         .arg("sleep 9 & sleep 9 & prlimit --pid 3 --core=0")
@@ -119,7 +119,8 @@ fn attack_on_the_agent_of_a_nested_node_is_reported() {
     assert!(alert.contains("prlimit --pid 3"), "{alert}");
 }
 
-/// Such an agent has probably been started in a pod without `hostPID`.
+/// An agent that is alone in its PID namespace has probably been started in a pod without
+/// `hostPID`.
 #[test]
 fn agent_that_is_alone_in_its_pid_namespace_says_so() {
     if !can_capture() {
@@ -132,7 +133,8 @@ fn agent_that_is_alone_in_its_pid_namespace_says_so() {
     assert_eq!(agent.alerts(), [] as [Value; 0]);
 }
 
-/// `kubectl exec` starts such a process in the pod of the agent.
+/// A process that enters the agent's PID namespace from outside, as with `kubectl exec`, must not
+/// end the warning that the agent is alone in that namespace.
 #[test]
 fn process_that_enters_from_outside_leaves_the_agent_alone() {
     if !can_capture() {
@@ -141,7 +143,8 @@ fn process_that_enters_from_outside_leaves_the_agent_alone() {
     let agent = start_node(&format!("echo $$ >unshare.pid; {ONLY_AGENT}"));
     let unshare = agent.read("unshare.pid");
 
-    // The agent judges its capture every two seconds, so it has done that during the visit.
+    // The agent updates the check `capture` every two seconds, so after five seconds it has done so
+    // while `visitor` was in its namespace.
     let mut visitor = Command::new("nsenter")
         .arg(format!(
             "--pid=/proc/{}/ns/pid_for_children",

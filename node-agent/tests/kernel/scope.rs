@@ -50,7 +50,8 @@ fn only_processes_of_the_cgroup_are_captured() {
     check_scope_of_cgroup(Path::to_owned);
 }
 
-/// On a node that is a container, the mounted hierarchy begins below its real root.
+/// On a node that is a container, only a subtree of the cgroup hierarchy is mounted. A bind mount
+/// of the cgroup imitates that.
 #[test]
 fn cgroup_is_captured_when_the_top_of_its_hierarchy_is_hidden() {
     let mount_point = tempfile::tempdir().unwrap();

@@ -67,8 +67,8 @@ fn links_of_sys_exit() -> Vec<RawFd> {
     links.into_iter().map(|(link, _)| link).collect()
 }
 
-/// Returns the number of events with paths in a workload. Before it runs, the selected links of
-/// `sys_exit` are closed, and the agent repairs the hook.
+/// Closes the links of `sys_exit` that `select` returns, and lets the agent repair the hook. Then
+/// runs the workload `paths`, and returns the number of its events that have paths.
 fn paths_after_repair(select: impl Fn(&[RawFd]) -> &[RawFd]) -> Option<usize> {
     let workload = Workload::start("paths")?;
     let mut source = KernelSource::open(&workload.options()).unwrap();

@@ -99,7 +99,8 @@ impl Pulse {
     }
 }
 
-/// Connects two containers, which get the addresses 10.9.0.1, and 10.9.0.2 with 10.9.1.2.
+/// Connects two containers, given by their PIDs, with a veth pair. The client gets the address
+/// 10.9.0.1, and the server gets both 10.9.0.2 and 10.9.1.2.
 fn connect(client: u32, server: u32) {
     let script = format!(
         "nsenter -t {client} -n sh -ec 'ip link add near type veth peer far netns {server}
@@ -168,7 +169,7 @@ fn container_is_isolated_paused_and_killed_and_its_neighbour_runs() {
         agent.restart().unwrap();
     };
 
-    // An isolation ends with an undo, with its time, and with the responder.
+    // An isolation ends when it is undone, when it expires, and when the responder is killed.
     respond("isolate");
     denied.assert_stopped_beside(&allowed);
     loopback.wait_for_ticks(2);
@@ -196,7 +197,8 @@ fn container_is_isolated_paused_and_killed_and_its_neighbour_runs() {
     denied.wait_for_ticks(2);
     restart(&mut web.agent);
 
-    // A pause ends with its time, with a command on the node, and at the next start.
+    // A pause ends when it expires, when it is undone by a command on the node, and when the agent
+    // starts again after it was killed.
     respond("pause");
     runs.assert_stopped_beside(&neighbour);
     wait_for_record(&web.agent, "pause", "expired", "container shop");
@@ -222,7 +224,7 @@ fn container_is_isolated_paused_and_killed_and_its_neighbour_runs() {
     wait_for_record(&web.agent, "pause", "undone", "the responder was restarted");
     runs.wait_for_ticks(2);
 
-    // It also ends if the next agent has no responder.
+    // A pause also ends if the restarted agent has no responder, because its mode is misspelt.
     respond("pause");
     web.agent.daemon().pause().unwrap();
     kill_responder(&web.agent);
@@ -363,7 +365,7 @@ fn nothing_is_killed_without_metadata() {
 
 #[test]
 fn policy_that_kills_on_every_exec_spares_the_runtime_and_ends_with_the_budget() {
-    // This test itself must still be able to call `docker`.
+    // The rule spares `docker`, because this test itself must still be able to run it.
     let every_exec =
         "evt.type in (execve, execveat) and proc.name != docker and proc.name != tiercel-agent";
     let changes = json!({
@@ -383,7 +385,8 @@ fn policy_that_kills_on_every_exec_spares_the_runtime_and_ends_with_the_budget()
         host.children.last().unwrap().id()
     };
 
-    // The runtime has done its work: the container was started, and only its command was killed.
+    // The policy must spare the container runtime: the container is started, and only the command
+    // in it is killed.
     docker.run("shop", "while :; do read x </dev/zero; done");
     wait_for_record(&host.agent, "kill", "applied", "(sh -c while");
     wait_for_record(&host.agent, "kill", "refused", "a container runtime");

@@ -202,7 +202,8 @@ fn take_message(received: &mut BytesMut) -> Option<forward_request::Kind> {
         .kind
 }
 
-/// An agent of that aggregator, with a suspect in a cgroup that is named like a container.
+/// An agent that is connected to the hostile aggregator. It monitors a suspect process, whose
+/// cgroup is named like that of a container.
 struct Victim {
     aggregator: Aggregator,
     suspect: u32,
@@ -426,7 +427,8 @@ fn stale_repeated_and_misdirected_requests_are_refused_and_recorded() {
     assert!(is_running(bystander));
     victim.assert_untouched();
 
-    // The ID of a request is no path, and a repetition is not carried out.
+    // The node must not use the ID of a request as a path for the evidence, and must refuse a
+    // second request with the same ID.
     let collect = v1::Respond {
         id: "../../../escaped".to_owned(),
         ..victim.request("collect")

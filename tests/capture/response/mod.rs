@@ -58,7 +58,8 @@ struct Host {
 }
 
 impl Host {
-    /// `configure` gets the configuration, which permits everything and has no policy.
+    /// Starts an agent, or returns `None` if the test must be skipped. `configure` can change the
+    /// agent's configuration, which at first permits every action and has no policy.
     fn start(test: &str, configure: impl FnOnce(&mut Value)) -> Option<Self> {
         if let Some(why) = missing_kernel_support() {
             skip(test, &why);
@@ -89,8 +90,9 @@ impl Host {
             .scratch
             .write(&format!("script-{}.sh", self.children.len()), script)
             .unwrap();
-        // A search in PATH would begin the process with failed execs. The agent would then read it
-        // from /proc, where it may already be the suspect, and raise an alert for each of them.
+        // Name bash by its full path, because a search in PATH would cause failed execs. The agent
+        // would then read the process from /proc, where it may already have become the suspect
+        // program, and would raise an alert for each failed exec.
         let mut shell = self.scope.command(Path::new("/bin/bash"));
         let child = shell
             .arg(file)
@@ -199,7 +201,8 @@ fn output_of(program: impl AsRef<Path>, arguments: &[&str]) -> String {
     String::from_utf8([output.stdout, output.stderr].concat()).unwrap()
 }
 
-/// Runs a command of the agent's program with the configuration of an agent.
+/// Runs `tiercel-agent` with these arguments and the configuration file of `agent`, and returns its
+/// output.
 fn run_agent(agent: &Agent, arguments: &[&str]) -> String {
     let config = agent.alerts_file().with_file_name("agent.yaml");
     let arguments = [arguments, &["--config", config.to_str().unwrap()]].concat();

@@ -1,4 +1,4 @@
-//! Requests of people through a real cluster, on a login.
+//! Response actions that people request through a real cluster.
 
 use std::time::Instant;
 
@@ -143,7 +143,8 @@ fn suspension_reaches_an_agent_that_was_offline_and_outlasts_its_restart() {
     assert!(kill().starts_with(&format!("killed process {pid} (implant 200)")));
     assert!(!implant.wait().unwrap().success());
 
-    // The records are in the log. They are no findings, so a decision does not have to see them.
+    // The records of the actions are in the log of the incident. They are not findings, so they do
+    // not keep a person who has not seen them from resolving the incident.
     let details = || {
         let details = fleet
             .cluster

@@ -251,7 +251,8 @@ fn kill_happens_with_a_hung_mount() {
     wait_for_end(suspect);
 }
 
-/// Prints the time from the event to the end of the process. Its start is not included.
+/// Prints the time from the exec event of a suspect program until the program has been killed. The
+/// time that the test needs to start the process is not included.
 #[test]
 fn time_from_the_event_to_the_kill_is_measured() {
     const RUNS: usize = 300;
@@ -280,7 +281,8 @@ fn time_from_the_event_to_the_kill_is_measured() {
         std::thread::sleep(std::time::Duration::from_millis(60));
     }
 
-    // The shell that joins the scope has the argument too, but executes outside of it.
+    // Each run causes one alert. The shell that joins the scope also has the argument `alarm`, but
+    // its exec happens before it is in the scope.
     let alerts = || {
         let alarms = Vec::from_iter(
             host.agent
@@ -321,7 +323,8 @@ fn policy_is_a_dry_run_while_its_rule_is_on_trial() {
         config["rules"]["public_keys"] = json!([public_key.lines().next().unwrap()]);
     });
 
-    // Only the rule `Alarm` of the bundle looks at the last argument.
+    // The bundle's rule `Alarm` matches arguments that end with `alarm`, and the agent's own rule
+    // those that begin with it. So an alert for `harmless alarm` shows that the bundle is active.
     let rules = fleet.scratch.write("bundle.yaml", RULES).unwrap();
     let rules = rules.display().to_string();
     let pushed = fleet.ctl(&[

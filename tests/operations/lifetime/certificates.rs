@@ -36,7 +36,8 @@ fn absent_host_returns_within_the_grace_period_and_is_listed_after_it() {
     let health = site.machine("forgotten").agent_health().unwrap();
     assert!(health.contains("tiercel-agent join"), "{health}");
 
-    // The command in the hint helps, and the alert has waited.
+    // `tiercel-agent join`, which the messages above recommend, connects the agent again. The alert
+    // that it raised while it was refused then arrives.
     site.expect(&Site::join_commands("forgotten"), "joined as");
     site.expect_agent("forgotten", "connected");
     site.expect_marks(&marks("late", 1));
@@ -77,7 +78,8 @@ fn revoked_agent_that_is_removed_is_not_listed_again() {
     site.expect_agent("removed", "refused");
     site.run("tiercelctl agents remove removed");
 
-    // Both agents keep trying. The second one shows that there was time to list the first one again.
+    // The agent `removed` keeps trying to connect. Once `witness` is listed as refused, the cluster
+    // has also had enough time to list `removed` again, which it must not do.
     site.machine("removed").shut_down();
     site.machine("removed").switch_on();
     site.run("tiercelctl agents revoke witness");
@@ -119,7 +121,7 @@ fn member_without_the_key_of_the_ca_reports_the_end_of_its_certificate() {
     site.expect_warning("tiercel-certs renew");
     site.expect_notification("certificate");
 
-    // The operator is reminded of the own certificate too.
+    // `tiercelctl` also warns that the operator's own client certificate expires soon.
     site.expect("tiercelctl cluster status", "client certificate expires");
 
     site.run("tiercel-certs renew m3/aggregator-m3.pem --dir ca");

@@ -84,7 +84,8 @@ fn time_of_a_member_that_started_with_a_wrong_clock_can_be_set_back() {
     site.expect_warning("nothing is deleted");
     site.expect_marks(&marks("old", 30));
 
-    // With the corrected clock, nobody can confirm the wrong time.
+    // Once the member's clock is corrected, `confirm-time` refuses to confirm the wrong time of the
+    // cluster, and names the option that sets the time back.
     site.machine("m1").clock.set(0).unwrap();
     site.expect("! tiercelctl cluster confirm-time", "--set-clock-back");
 
@@ -103,11 +104,13 @@ fn leader_confirms_a_jump_after_a_day() {
         return;
     };
 
-    // There is no jump unless the log has a time from before it.
+    // Creating a token writes the current time into the Raft log. Without an earlier time in the
+    // log, the cluster would not see the later time as a jump.
     site.expect("tiercelctl agents token create", "");
 
-    // A member that has just started follows its clock at once. The new token brings that time into
-    // the log.
+    // Restarts the member with its clock this many seconds ahead, and returns whether the jump has
+    // been confirmed. A member that has just started follows its clock at once, and creating a
+    // token writes that time into the Raft log.
     let mut restart_at = |seconds: i64| {
         site.machine("m1").shut_down();
         site.machine("m1").clock.set(seconds).unwrap();
@@ -117,8 +120,8 @@ fn leader_confirms_a_jump_after_a_day() {
             .contains("confirm time")
     };
 
-    // The first start makes the jump. The steps after it are shorter than two hours, so they are no
-    // jumps, and they end shortly before a day has passed.
+    // The first restart makes the clock jump by 40 days. Each further step is shorter than two
+    // hours, so it does not count as a jump. The last step ends shortly before a day has passed.
     for step in 0..=12 {
         assert!(!restart_at(40 * DAY + step * 7_000), "step {step}");
     }

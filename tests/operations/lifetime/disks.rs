@@ -45,7 +45,8 @@ fn reverted_and_cloned_nodes_deliver_all_alerts() {
         }
     }
 
-    // The clone also sends, under its own name, what its image had not marked as acked.
+    // The clone also sends, under its own name, the alerts that the copied spool had not marked as
+    // acked. So an alert may be stored twice, and only the sets are compared.
     site.wait("the alerts of both nodes", || {
         let found = BTreeSet::from_iter(site.marks_of("m1")?);
         ensure!(found == all, "{found:?}");
@@ -95,8 +96,10 @@ fn alerts_of_a_twin_that_was_killed_before_it_could_send_them_arrive() {
     raise_all(&site, "web", marks("original", 10), &mut all);
     site.machine("web").cut_power();
 
-    // A test cannot clone the memory of a process. So the first alerts get the file name, and with
-    // it the IDs, of the ten later ones: that is the disk which a twin leaves behind.
+    // A twin is a clone of a running machine, so it gives its alerts the same IDs as the original.
+    // A test cannot clone the memory of a process, so it builds the spool that a twin would leave:
+    // the segment with the three `twin` alerts gets the file name, and thus the IDs, of the segment
+    // with the ten `original` alerts.
     site.run(
         "name=$(echo web/spool/*-0-*.segment)
          rm web/spool/*.segment web/spool/checkpoint

@@ -29,7 +29,8 @@ fn node_that_vanishes_is_a_warning_and_an_agent_that_is_killed_or_frozen_pages()
         site.add_agent(name);
     }
 
-    // Nothing passes the connection of the first agent any more, not even its end.
+    // The firewall drops all packets on the connection of the agent `vanished`, so the member does
+    // not even see that the connection is closed.
     let pid = site.machine("vanished").daemon().pid();
     let ingest = site.address("m1", "ingest");
     site.run(&format!(

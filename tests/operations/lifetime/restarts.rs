@@ -1,4 +1,4 @@
-//! Whatever a running program survives, it also survives at its start.
+//! A fault that a running agent or member tolerates must not keep it from starting again.
 
 use serde_json::{Value, json};
 
@@ -21,7 +21,7 @@ fn agent_outlives_the_only_member_in_its_configuration() {
     site.raise("web", "after-0");
     site.expect_marks(&marks("after", 1));
 
-    // The certificate is renewed by the other members too.
+    // The remaining members also renew the agent's certificate.
     site.run("cp web/agent.pem old.pem");
     site.pass_days(2);
     site.expect("! cmp old.pem web/agent.pem", "differ");
@@ -98,7 +98,8 @@ fn only_a_member_that_has_run_starts_without_the_certificate_of_its_input() {
     site.machine("m1").config["http_input"] = json!({"tls": tls});
     let provide = "cp m1/aggregator-m1.pem input.pem; cp m1/aggregator-m1.key input.key";
 
-    // A new volume is not empty.
+    // A member that has never run must not start without the certificate. `lost+found`, which even
+    // a new volume has, must not count as a sign that the member has run.
     site.machine("m1").write_config();
     site.run("mkdir -p m1/data/lost+found");
     let run = "! timeout 30 tiercel-aggregator run --config m1/config.yaml";

@@ -377,7 +377,8 @@ impl Site {
         }
     }
 
-    /// The commands run in the directory that has the machines. `$server` is a running member.
+    /// Runs shell commands of the operator once, and returns their output. They run in the
+    /// directory that contains the machines, and `$server` is the API address of a running member.
     fn try_run(&self, commands: &str) -> anyhow::Result<String> {
         let programs = binary("tiercelctl")?.with_file_name("");
         let member = self.running_members().next();

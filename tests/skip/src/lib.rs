@@ -11,8 +11,8 @@ const EXPECTED_IN_CI: [&str; 3] = [
     "this kernel runs no BPF LSM programs",
     // Nor can CI choose its layout of cgroups. `make test-kernels` boots all three layouts.
     "needs both cgroup v1 and v2",
-    // Google publishes it only in its own package repository, which `make setup` does not add to
-    // the machine.
+    // Google publishes this emulator only in its own package repository, which `make setup` does
+    // not add to the machine.
     "google-cloud-cli-pubsub-emulator",
 ];
 

@@ -135,7 +135,8 @@ impl Lab {
 impl Drop for Lab {
     #[expect(clippy::print_stderr, reason = "a destructor cannot return its error")]
     fn drop(&mut self) {
-        // The directory is needed to remove a lab later by hand.
+        // If the lab cannot be removed now, keep its scratch directory, which is needed to remove
+        // the lab later by hand.
         if let Err(error) = self.run(&["down"]) {
             eprintln!("the lab is still running: {error:#}");
             self.scratch.keep();

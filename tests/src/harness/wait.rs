@@ -26,8 +26,8 @@ pub fn wait_for<T>(
     let deadline = Instant::now() + limit;
 
     loop {
-        // The last attempt begins after the deadline. An earlier one can take longer than the
-        // limit, and still report the state at its beginning.
+        // Fail only after an attempt that began after the deadline. A slow attempt that began
+        // earlier may end after the deadline, but report the state from when it began.
         let is_last = Instant::now() >= deadline;
         if let Some(value) = condition() {
             return Ok(value);

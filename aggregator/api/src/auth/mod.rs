@@ -73,8 +73,9 @@ pub struct Authenticator {
 }
 
 impl Authenticator {
-    /// Reads the files with tokens and certificates. What cannot be read admits nobody, and is added
-    /// to `errors`.
+    /// Reads the files with tokens and certificates. A token or an OpenID Connect provider that
+    /// fails to load is left out, so nobody can authenticate with it. Its error is added to
+    /// `errors`.
     pub fn load(settings: &ApiSettings, errors: &mut Vec<anyhow::Error>) -> Self {
         let mut read = |token, key: &str| {
             let read = Token::read(token).with_context(|| format!("failed to load `{key}`"));

@@ -1,6 +1,7 @@
-//! Why a single sign-on was refused, as far as the login page says it.
+//! The reasons for a refused single sign-on that the login page can show.
 
-/// A reason that the user can act on. It is the context of the error that has the details.
+/// A reason for a refusal that the user can act on. It is attached as `anyhow` context to the error
+/// that has the details.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[cfg_attr(
     not(feature = "oidc"),
@@ -18,8 +19,8 @@ pub(crate) enum SsoRefusal {
 }
 
 impl SsoRefusal {
-    /// Returns the code for which the login page has a text. The URL of that page can come from
-    /// anybody, so it carries no text of its own.
+    /// Returns the code that is put into the URL of the login page, which has a fixed text for each
+    /// code. The URL carries no free text, because anybody can send a user such a URL.
     pub(crate) fn code_of(error: &anyhow::Error) -> &'static str {
         match error.downcast_ref() {
             Some(Self::Denied) => "denied",

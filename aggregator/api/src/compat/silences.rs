@@ -280,7 +280,8 @@ fn counts(facets: &rest::Facets, field: &str) -> impl Iterator<Item = (String, u
 fn count_by_resource(places: &[Variant]) -> Vec<rest::TopResource> {
     let mut by_resource: BTreeMap<String, u64> = BTreeMap::new();
     for place in places {
-        // Matchers cannot test the sender, so a resource is named without it.
+        // The arguments for the sender are empty: matchers cannot test the sender, so the preview
+        // names each resource without its sender.
         let identity = place.to_alert().identity("", "");
         *by_resource
             .entry(identity.resource.to_string())

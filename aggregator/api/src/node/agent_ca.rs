@@ -65,7 +65,8 @@ impl IssueTimes {
         // An agent discards a certificate that is not valid yet by its own clock, which may be slow.
         validity.not_before -= Duration::from_hours(24);
 
-        // Certificates have whole seconds.
+        // The validity must begin after the last revocation or removal. The times in a certificate
+        // are whole seconds, so `barred_at` is rounded up to the next second.
         let next_second = self.barred_at.map_or(0, |at| (at.0 / 1_000 + 1) * 1_000);
         validity.not_before = validity.not_before.max(UnixMillis(next_second).into());
         validity

@@ -29,7 +29,8 @@ pub trait ClusterView: Send + Sync + 'static {
     /// [`Self::read`].
     fn now(&self) -> UnixMillis;
 
-    /// Returns what the wall clocks of a majority show, even if the cluster has not followed them.
+    /// Returns the time that the wall clocks of a majority of the members show, even if the
+    /// cluster's time differs from it.
     fn wall_time(&self) -> UnixMillis;
 
     /// Reads the replicated state. No entry is applied meanwhile, so `read_state` must be fast.

@@ -68,7 +68,8 @@ impl Kubernetes {
         let response = client.send(client.post_to(url).json(&review)).await?;
         let review: Value = serde_json::from_str(&read_text(response).await?)?;
 
-        // An authenticator that knows no audiences accepts the token without naming one.
+        // The audience in the response is checked too. An authenticator of Kubernetes that does not
+        // support audiences can accept the token without confirming the requested audience.
         let status = &review["status"];
         let is_agent = status["authenticated"] == true
             && status["audiences"] == json!([AUDIENCE])

@@ -6,8 +6,9 @@ use tiercel_state::{AgentState, UnixMillis, rfc3339};
 
 use crate::Api;
 
-/// The fields that activity has just as the alerts of the same origin have them. Below tmux, the
-/// journal lacks `origin.address`.
+/// The fields that have the same values in the activity of an origin as in its alerts. A scope may
+/// test only these fields. `origin.address` is not among them, because the journal lacks that field
+/// for processes that run in tmux.
 const FIELDS: [&str; 6] = [
     "hostname",
     "k8s.ns.name",
@@ -53,7 +54,8 @@ pub(crate) fn reason_for(api: &Api, agent: &str, answer: Option<agent_response::
     }
 }
 
-/// Says since when an agent is gone, if it has been gone since before a time.
+/// Returns a text that says since when the agent is not connected. Returns `None` if the agent is
+/// unknown or connected, or if its last heartbeat is not earlier than `before`.
 pub(crate) fn absence_of(api: &Api, agent: &str, before: UnixMillis) -> Option<String> {
     let mut listed = None;
     api.view.read(&mut |state| {

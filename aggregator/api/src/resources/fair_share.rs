@@ -4,7 +4,8 @@ use rustc_hash::FxHashMap;
 use tiercel_alert::Priority;
 use tiercel_state::{Contributor, Sender};
 
-/// Each sender may take this fraction of the places before the other senders have had their turn.
+/// The places in the list are divided into this many shares. Each sender gets at most one share
+/// before the other senders have had their turn.
 const SHARES: usize = 5;
 
 /// The two parts of a list that was too long. Both keep the order of that list.

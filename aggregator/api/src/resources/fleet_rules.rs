@@ -100,7 +100,8 @@ impl Fleet {
                     .push(name.clone());
             }
 
-            // People know a set by the digest of its files, and not by that of its description.
+            // The cluster stores a set under the digest of its description. The result gets the
+            // digest of the rule files instead, because people know a set by that digest.
             for ((sha256, description_sha256), agents) in used {
                 match cluster.rule_sets().get(description_sha256) {
                     Some(set) => {

@@ -116,7 +116,8 @@ struct Activity {
     programs: BTreeSet<String>,
 }
 
-/// Returns the matcher for the alerts that a user has noticed, who was shown this priority.
+/// Returns a matcher for the alerts that are severe enough for a user to have noticed them: notices
+/// and above. If the user was `shown` a lower priority, the matcher reaches down to that priority.
 ///
 /// Alerts below a notice do not change the revision of their incident. So another sender of a
 /// workload could add such alerts unseen, and slip a rule or a user into a silence.
@@ -138,7 +139,8 @@ pub(crate) async fn propose(
 ) -> Result<Proposal, ApiError> {
     let variants = read_variants(api, incidents, filter).await?;
 
-    // Senders decide how many variants there are, and so how long this takes.
+    // The work runs on a blocking thread, because senders control the number of variants, and so
+    // can make `derive` slow.
     let incidents = incidents.to_vec();
     spawn_blocking(move || derive(&incidents, &variants, hosts))
         .await
@@ -363,7 +365,9 @@ fn up_to_value(alert: &Alert, fields: &'static [&'static str]) -> &'static [&'st
     first.map_or(fields, |first| &fields[..=first])
 }
 
-/// Returns the fields that tell an audit event from those about a pod, which belong to a workload.
+/// Returns the fields that a silence tests for an audit event that is not about a pod: the user,
+/// the kind of object, and the fields that could name a pod. The last ones keep the silence from
+/// matching events about a pod, which belong to the origin of its workload.
 fn audit_fields(alert: &Alert) -> Vec<&'static str> {
     let may_name_pod = matches!(alert.text("ka.target.resource"), None | Some("pods"));
     let names = if may_name_pod {
@@ -415,7 +419,7 @@ fn is_pod_of(pod: &str, workload: &str) -> bool {
 }
 
 impl Activity {
-    /// Describes the silence on these hosts, or else on all.
+    /// Describes the silence for these hosts, or for all hosts if `hostnames` is `None`.
     fn describe(&self, hostnames: Option<&BTreeSet<String>>) -> String {
         let rules = match Vec::from_iter(&self.rules).as_slice() {
             [rule] => format!("\"{rule}\""),
@@ -438,8 +442,9 @@ impl Activity {
         format!("{rules}{programs}{origin}, on {hosts}")
     }
 
-    /// Returns the matchers of the silence on these hosts, or else on all. A list that is too long
-    /// for one matcher is divided among several silences. Returns `None` if that does not suffice.
+    /// Returns the matchers of the silence for these hosts, or for all hosts if `hostnames` is
+    /// `None`. A list that is too long for one matcher is divided among several silences. Returns
+    /// `None` if that needs too many silences, or if a single matcher is still too long.
     fn matchers(&self, hostnames: Option<&BTreeSet<String>>) -> Option<Vec<Vec<Matcher>>> {
         // Each silence takes one test from each of these lists.
         let mut choices = vec![any_of("rule", &self.rules)];

@@ -26,8 +26,8 @@ fn seeds() -> std::ops::Range<u64> {
     first..first + variable("TIERCEL_DAYS").unwrap_or(1)
 }
 
-/// Generates a day with at least `count` alerts, and returns a server that has processed them at
-/// their own times, and the alerts.
+/// Generates a day with at least `count` alerts. Returns a server that has processed each alert at
+/// the time of that alert, and the list of the generated alerts.
 fn generated_day(seed: u64, count: usize) -> (Scenario, Vec<DayAlert>) {
     let alerts = generate(seed, count, NOW.0);
     let mut day = Scenario::new();

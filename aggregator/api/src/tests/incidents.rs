@@ -238,8 +238,9 @@ async fn row_names_the_incident_that_has_a_rule_that_the_others_lack() {
     assert_eq!(each(items(&row["rules"]), "/incidents"), json!([3, 1]));
 }
 
-/// Half of the flood are rows of their own. The other half claims many hosts, and joins the row of
-/// another sender. The last few thousand alerts exceed the share of their sender.
+/// The agent `lab-7` floods the cluster with alerts. In one half, each alert names another job, and
+/// so makes a row of its own in the queue. The other half claims to come from many hosts, and joins
+/// the row of the sender `web-1`. The last few thousand alerts exceed the share of their sender.
 #[tokio::test]
 async fn flood_of_one_sender_leaves_the_others_on_the_first_page() {
     const FLOOD: usize = 40_000;
@@ -402,7 +403,8 @@ async fn decision_does_not_cover_findings_that_its_author_has_not_seen() {
     let open = scenario.incidents(&[("status", "open")]).await;
     assert_eq!(each(&open, "/origin/host"), json!(["db-2"]));
 
-    // Without a revision the decision is about what is there, and the response says what that was.
+    // A decision without a revision applies to the incident as it is now. The response lists the
+    // rules that were resolved, including the new one.
     let resolved = scenario
         .decide(&[json!({"id": open[0]["id"]})], resolve)
         .await;

@@ -92,8 +92,8 @@ impl Scenario {
         self.flush();
     }
 
-    /// Processes alerts as one entry of the log, at the time of the first alert. A request has
-    /// already moved the clock of the state to [`NOW`] if it has changed something.
+    /// Processes alerts as one entry of the log, at the time of the first alert. If an earlier API
+    /// request has changed the state, the clock of the state is already at [`NOW`].
     pub(super) fn admit(&mut self, sender: &Sender, alerts: &[Alert]) {
         let at = UnixMillis(alerts[0].time.0 / 1_000_000);
         self.run_timers(at);

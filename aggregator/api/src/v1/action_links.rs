@@ -412,7 +412,8 @@ fn rejected(message: &str) -> ApiError {
 }
 
 fn page(status: StatusCode, text: &str, form: &str) -> Response {
-    // Both parts contain texts from alerts, so neither may be searched for a placeholder.
+    // `text` and `form` contain texts from alerts, which could include a placeholder such as
+    // `{content}`. So both are inserted into the page by a single replacement.
     let content = format!("<p>{}</p>\n{form}", escape_html(text));
     let body = PAGE.replace("{content}", &content);
     let policy = [(CONTENT_SECURITY_POLICY, POLICY.as_str())];

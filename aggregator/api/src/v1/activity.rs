@@ -20,10 +20,11 @@ use crate::{Api, ApiError};
 /// How long the agents may take. Each searches for at most half of this time.
 const TIMEOUT: Duration = Duration::from_secs(8);
 
-/// A shorter text is in almost every entry.
+/// The permitted length of the text to search for. A shorter text would match almost every entry.
 const TEXT_BYTES: std::ops::RangeInclusive<usize> = 3..=512;
 
-/// Limit for the matches of one host, and for those of all hosts. Each host with a match keeps one.
+/// Limits for the matches of one host, and for the matches of all hosts together. Even beyond the
+/// second limit, one match is listed for each host that has any.
 const MATCHES_OF_HOST_MAX: usize = 100;
 const MATCHES_MAX: usize = 2_000;
 
@@ -90,7 +91,8 @@ impl<'a> Search<'a> {
             scope,
             back_to: Vec::new(),
             result: rest::ActivitySearch {
-                // Whether other hosts were searched completely is outside of the scope too.
+                // A user who may not know which hosts exist must not learn whether all of them were
+                // searched either. For that user the result is never complete.
                 complete: knows_hosts,
                 ..rest::ActivitySearch::default()
             },
@@ -163,7 +165,8 @@ impl<'a> Search<'a> {
         });
     }
 
-    /// Returns `None` if the matches are outside of the scope, or lack their entry.
+    /// Converts an agent's matches in one origin for the response. Returns `None` if the origin is
+    /// outside of the user's scope, or if the agent has not sent the origin or its latest entry.
     fn describe(&self, agent: &str, matches: &v1::OriginMatches) -> Option<rest::ActivityMatch> {
         let origin = matches
             .origin
@@ -171,7 +174,9 @@ impl<'a> Search<'a> {
             .filter(|it| self.may_see(agent, it))?;
         let latest = matches.latest.as_ref()?;
 
-        // A command line has only the name of its program, which a search by hash wants to know.
+        // The entry's target, script or executable is appended, unless the command line contains
+        // it. A command line lacks the path of its program, and a user who searches for a hash
+        // needs that path.
         let details = [&latest.target, &latest.script, &latest.exe_path];
         let detail = details.into_iter().find(|it| !it.is_empty());
         let activity = match detail.filter(|it| !latest.command_line.contains(*it)) {

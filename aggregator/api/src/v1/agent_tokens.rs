@@ -114,7 +114,8 @@ pub(crate) async fn join(
     } = body;
     let ca = api.agent_ca.as_ref().ok_or_else(no_ca)?;
 
-    // `action` uses the token, and is committed only after the certificate was issued.
+    // `action` records the use of the token. It is committed only after the certificate was issued,
+    // so a request that fails before then does not use the token up.
     let Admission {
         proof,
         author,
@@ -194,7 +195,8 @@ struct Admission {
 }
 
 impl Admission {
-    /// A token that is never used up only adds an entry to the audit log.
+    /// Creates the admission for a token that can be used any number of times. Its action only adds
+    /// an entry to the audit log.
     fn recorded(proof: Proof, author: &str, agent: &str) -> Self {
         Self {
             proof,
@@ -204,9 +206,10 @@ impl Admission {
     }
 }
 
-/// Fails if a host must not join under this name. Names that people take for the same host count as
-/// the same: `thief.example.org` must not return for `thief`. Returns when this very name was last
-/// revoked or removed.
+/// Fails if a host must not join under this name, because an agent with the name is revoked or
+/// connected. Names that people take for the same host count as the same name: the revoked agent
+/// `thief` must not join again as `thief.example.org`. Returns the time at which exactly this name
+/// was last revoked or removed.
 fn check_name(api: &Api, name: &str, proof: &Proof) -> Result<Option<UnixMillis>, ApiError> {
     let mut barred_at = None;
     let mut revoked = None;

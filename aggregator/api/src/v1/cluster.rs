@@ -220,7 +220,8 @@ pub(crate) async fn confirm_time(
         });
     }
 
-    // Otherwise the retention would follow the wrong time from which the clocks were set back.
+    // The cluster's time must not be ahead of the clocks, as it is after they were set back. A
+    // confirmation would then make the retention follow the cluster's wrong time.
     let now = api.view.now();
     if now.since_ms(time) > DIFFERENCE_MS_MAX {
         return Err(ApiError::Rejected {

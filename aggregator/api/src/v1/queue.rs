@@ -187,8 +187,8 @@ fn incidents_per_row(rows: &[&Row<'_>]) -> usize {
         .unwrap_or(ROW_INCIDENTS_MIN)
 }
 
-/// Returns what the example of each row has done, by the ID of that alert. The queue must work
-/// without the history, so an error is only logged. This function blocks.
+/// Returns a short description of the action in each row's example alert, by the ID of that alert.
+/// The queue must work without the history, so an error is only logged. This function blocks.
 fn read_activities(api: &Api, rows: &[&Row<'_>], visible: &Filter) -> HashMap<AlertId, String> {
     let ids: Vec<AlertId> = rows.iter().map(|row| row.example()).collect();
     let mut examples = Vec::new();

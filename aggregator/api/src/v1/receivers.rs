@@ -231,7 +231,8 @@ pub(crate) async fn resend(
         }
     }
 
-    // The alerts have arrived even if this cannot be recorded.
+    // The state is updated so that the settled alerts are no longer set aside. A failure of that
+    // update is only logged, because the archive has received the alerts anyway.
     let action = UserAction::ResentToArchive {
         receiver: name.as_str().into(),
         alerts: settled,
@@ -270,7 +271,8 @@ async fn select_set_aside(
     api.view
         .read(&mut |state| ids = state.archives().set_aside(archive).to_vec());
 
-    // A user with a scope does not find the alerts of others, and this member may lack some.
+    // An alert that is not found has left the history only if the search could see all alerts. That
+    // is not the case for a user with a scope, or on a member whose history has gaps.
     let finds_all = principal.access.scope.is_empty() && api.history.stats().totals.missing == 0;
 
     let mut selection = Selection::default();
@@ -284,7 +286,8 @@ async fn select_set_aside(
     Ok(selection)
 }
 
-/// Checks all alerts, before the first one is sent.
+/// Reads the alerts with these IDs from the history. All of them are checked here, so that a wrong
+/// ID fails the request before any alert is sent.
 async fn select_by_ids(
     api: &Api,
     principal: &Principal,

@@ -710,8 +710,8 @@ mod tests {
             .extend([host("db-1", "db-1".to_owned(), 1, false)]);
 
         // `top_hosts` lists each host as `NAME:ALERTS`. The first host of every sender comes before
-        // the second invented host. Among these, hosts without a notification come first, and then
-        // those with more alerts.
+        // the second invented host. Among those first hosts, the hosts without a notification come
+        // first, and within each of the two groups the hosts with more alerts.
         let named =
             "invented-00:900 db-1:1 web-3:103 web-2:102 web-1:101 invented-01:899 invented-02:898";
         assert!(

@@ -22,8 +22,9 @@ const URL_CHARS_MAX: usize = 600;
 /// The output field with the URL of a runbook. Prometheus alerts have an annotation of this name.
 const RUNBOOK_FIELD: &str = "runbook_url";
 
-/// The link of a thread also acknowledges the incidents of its row that began this long after its
-/// message. They are in its replies, and the page of the link shows them.
+/// The link in a thread's message also acknowledges the incidents of the same row that begin up to
+/// this long after the message. The thread's replies report those incidents, and the page behind
+/// the link lists them.
 const ROW_LATER_MS: u64 = 3_600_000;
 
 /// Length of a signature.
@@ -219,7 +220,8 @@ fn actions(notification: &Notification, alert: &Alert) -> Vec<(&'static str, Lin
 
     if status == IncidentStatus::Open && !incidents.is_empty() {
         let acknowledge = match &notification.incident {
-            // The replies of a thread add the further incidents of its row while it is current.
+            // Later incidents of the same row are reported as replies in this thread, so the link
+            // acknowledges the row instead of a fixed list of incidents.
             Some(thread) => LinkAction::AcknowledgeRow {
                 row: thread.row,
                 until: notification.created_at.plus_ms(ROW_LATER_MS),

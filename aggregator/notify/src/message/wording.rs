@@ -127,7 +127,8 @@ fn describe_finding(finding: &Finding, thread: Option<&IncidentThread>) -> Strin
     let mut sentences = vec![describe_action(&finding.alert), describe_place(finding)];
 
     if let Some(IncidentThread { incident, .. }) = thread {
-        // The other kinds of origins say nothing that the place has not said.
+        // The origin is named only for these kinds. For the other kinds, it would repeat what
+        // `describe_place` has already said.
         let kind = incident.origin.kind;
         if matches!(
             kind,

@@ -32,8 +32,9 @@ impl Cluster {
         self.read(|state| state.expiry_time(now))
     }
 
-    /// Returns whether a jump of the time has waited for its day, and the clocks of a majority still
-    /// show the cluster's time. If they were set back meanwhile, the jump was wrong.
+    /// Returns whether the leader may confirm a jump of the cluster's time: the jump has been held
+    /// for a day, and the clocks of a majority are not behind the cluster's time by more than
+    /// `STEP_MS_MAX`. If the clocks were set back meanwhile, the jump was wrong.
     pub fn may_confirm_jump(&self) -> bool {
         let now = self.now();
         let jump = self.read(|state| state.time_jump(now));

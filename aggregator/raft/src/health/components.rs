@@ -34,8 +34,8 @@ const DAY_MS: u64 = 24 * 3_600_000;
 /// balancers would otherwise remove all nodes before the certificates expire.
 const CERTIFICATE_LOW_MS: u64 = 30 * DAY_MS;
 
-/// The error of the wall clock that is no warning. The longest round trip is added to it, because
-/// that limits the accuracy of the measurement.
+/// The wall clock may differ from the clocks of the majority by this much without a warning. The
+/// longest round trip is added, because it limits the accuracy of the measurement.
 const CLOCK_ERROR_MAX: Duration = Duration::from_secs(1);
 
 /// The state of a component, and its reason.
@@ -213,7 +213,9 @@ fn clock(own: UnixMillis, of_majority: UnixMillis, tolerance: Duration) -> Verdi
     (State::Degraded, reason)
 }
 
-/// `now` is the cluster's time, and `wall_time` that of the majority's wall clocks.
+/// Checks the cluster's time. It is degraded while a jump of the clocks is `pending`, while it is
+/// well ahead of the wall clocks, or while a jump of more than a day is `held`. `now` is the
+/// cluster's time, and `wall_time` that of the majority's wall clocks.
 fn time(
     now: UnixMillis,
     wall_time: UnixMillis,

@@ -93,8 +93,9 @@ impl Cluster {
         }
     }
 
-    /// Returns what is wrong with the members by these probes of the others. It is the reason of the
-    /// component [`MEMBERS`].
+    /// Returns the warnings about all members, including this node. `nodes` has the responses of
+    /// the other members to a round of probes. The warnings become the reason of the component
+    /// [`MEMBERS`].
     pub(super) fn warnings_about_members(
         &self,
         mut nodes: BTreeMap<NodeId, PeerStatus>,

@@ -224,7 +224,8 @@ impl Peers {
     ) -> Result<Result<Bytes, String>, WireError> {
         let body = self.local_node.seal(node, member, &request)?;
 
-        // The answers can be as large as blocks of the history, and must not delay a vote either.
+        // The answers can be as large as blocks of the history. So they use the connection for the
+        // history, where they cannot delay a vote.
         let mut client = self
             .shared_client(&member.raft, Traffic::History)
             .map_err(unavailable)?;

@@ -148,8 +148,9 @@ impl Drop for NewHost {
         if self.is_kept {
             return;
         }
-        // These directories were empty before, and may be mounts or links. What cannot be removed
-        // is named by the next attempt.
+        // Only the contents are removed, because the directories may be mounts or links. They were
+        // empty before the set-up. If a file remains, the next set-up fails and names its
+        // directory.
         for entry in [CERTIFICATES, ADMIN, DEFAULT_DATA_DIR]
             .into_iter()
             .flat_map(content_of)
@@ -223,7 +224,7 @@ pub(super) fn write(path: &Path, text: &str, mode: u32) -> anyhow::Result<()> {
     written.with_context(|| format!("failed to write {}", path.display()))
 }
 
-/// An existing directory keeps its mode.
+/// Creates a directory with this mode. An existing directory keeps its mode.
 fn create_directory(path: &str, mode: u32) -> anyhow::Result<()> {
     if Path::new(path).is_dir() {
         return Ok(());
@@ -233,7 +234,7 @@ fn create_directory(path: &str, mode: u32) -> anyhow::Result<()> {
         .with_context(|| format!("failed to create {path}"))
 }
 
-/// Returns the entries of a directory, without the one that even a new volume has.
+/// Returns the entries of a directory, except `lost+found`, which even a new volume has.
 fn content_of<P: AsRef<Path>>(directory: P) -> impl Iterator<Item = PathBuf> + use<P> {
     let entries = fs::read_dir(directory).into_iter().flatten().flatten();
     entries

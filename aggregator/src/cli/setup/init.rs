@@ -84,7 +84,8 @@ fn check_address(address: &str) -> anyhow::Result<String> {
     Ok(address.to_owned())
 }
 
-/// Connecting a UDP socket selects a route, and sends nothing.
+/// Returns the IPv4 address that this host uses for its default route. Connecting a UDP socket
+/// selects that route, and sends nothing.
 fn address_of_default_route() -> anyhow::Result<IpAddr> {
     const ANY_REMOTE: &str = "192.0.2.1:9";
 

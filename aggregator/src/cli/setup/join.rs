@@ -20,7 +20,9 @@ use super::{API_PORT, INGEST_PORT, RAFT_PORT, service};
 /// The new member has to copy the whole state first.
 const PROMOTION_TIMEOUT: Duration = Duration::from_mins(10);
 
-/// `server` is the API address of any member, and `token_file` has the token with the CA.
+/// Sets up this host and joins it to a cluster, as a learner and then, if the service can be
+/// started, as a voter. `server` is the API address of any member. `token_file` has the join token,
+/// which includes the certificate of the CA.
 pub(in crate::cli) fn join(server: &str, token_file: &Path) -> anyhow::Result<()> {
     let text = std::fs::read_to_string(token_file)
         .with_context(|| format!("failed to read token file {}", token_file.display()))?;
@@ -64,7 +66,8 @@ pub(in crate::cli) fn join(server: &str, token_file: &Path) -> anyhow::Result<()
     Ok(())
 }
 
-/// A member that cannot listen must fail before the cluster has admitted it.
+/// Checks that the ports of a member are free, so that a host that cannot listen fails before the
+/// cluster has admitted it.
 fn check_ports() -> anyhow::Result<()> {
     for port in [API_PORT, INGEST_PORT, RAFT_PORT] {
         TcpListener::bind(("0.0.0.0", port))

@@ -1,5 +1,5 @@
-//! Waits that say what they wait for, and that Ctrl-C ends with an error. Without that error, the
-//! process would end before it has removed the keys of a set-up that is incomplete.
+//! Lets the set-up wait for something, and says what it waits for. Ctrl-C ends a wait with an error
+//! instead of ending the process, so that an incomplete set-up can still remove its keys.
 
 use std::time::{Duration, Instant};
 

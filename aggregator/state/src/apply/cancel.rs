@@ -60,7 +60,8 @@ impl State {
         self.unmark(&receiver, &removed);
 
         if rest.len() > 0 {
-            // The message may be less severe now, and then covers fewer of the further findings.
+            // The message that this notification posts gets the remaining findings too. It may be
+            // less severe now, so that a later finding may need a new message instead of a reply.
             let rest = Arc::new(rest);
             let message = self.conversations.message_mut(&receiver, message);
             if let Some(message) = message.filter(|message| message.post == id) {

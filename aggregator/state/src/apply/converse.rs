@@ -110,7 +110,8 @@ impl State {
             return true;
         }
 
-        // The shares still count what has been delivered since the last sweep.
+        // The share of the sender still includes the notifications that were delivered since the
+        // last sweep, so a sweep may free some room.
         let is_urgent = true;
         self.sweep_conversations(is_urgent);
         self.conversations.has_room(offer.receiver, &sender)
@@ -212,7 +213,8 @@ impl State {
         } = offer;
         let key = subject.key.clone();
 
-        // A repetition waits only for the pending notification, and repeats with the window.
+        // A repetition waits only for the pending notification. Its finding may be sent again as
+        // soon as the deduplication window has ended, so it has no repeat interval.
         let is_repetition = urgency == Urgency::Repetition;
         let repeat_ms = if is_repetition { 0 } else { subject.repeat_ms };
 
@@ -362,7 +364,9 @@ impl State {
         self.counters.routed_sent_later += digest.len();
         let message = self.send(receiver, subject, digest, effects);
 
-        // Programs get further resources in messages of their own, which do not take the lead.
+        // The lead is the message that further findings continue. Only in a conversation about a
+        // row does this message become the lead. Other conversations keep their lead, and get their
+        // previous `active_at` back.
         if let Some(conversation) = self.conversations.get_mut(receiver, subject) {
             match subject {
                 SubjectKey::Row(_) => conversation.lead = message,
@@ -527,7 +531,9 @@ impl State {
             }
         }
 
-        // A reply leaves the text of its message as it is. But it triggers a pager again.
+        // A delivered notification shows its message as open again. The exception is a reply to a
+        // message with a text, which stays as it is. A pager has no such text, and a reply triggers
+        // it again.
         let keeps_text =
             row.purpose == Purpose::Reply && message.has_text() && message.reference == reference;
         if !keeps_text {
@@ -561,7 +567,9 @@ impl State {
         }
     }
 
-    /// Sends what has waited for a notification that is no longer awaited.
+    /// Sends what has waited for the notification `row`, which holds up nothing any more: later
+    /// notifications about its message, the waiting findings of its conversation, and an update of
+    /// the status.
     pub(crate) fn continue_after(&mut self, row: &Row, effects: &mut Vec<Effect>) {
         if self.outbox.has_rows_about(&row.receiver, row.message) {
             effects.push(Effect::NotificationPending {

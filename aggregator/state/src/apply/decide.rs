@@ -209,7 +209,9 @@ impl State {
             mark.is_some_and(|mark| mark.covers(alert.priority, self.now, self.cancellations));
         let is_further_place = match placement.novelty {
             Novelty::SecondSender => true,
-            // A CronJob has a new pod at each run, which must not cause replies for ever.
+            // People are told of a new place if it has reopened the incident, or if it fits into
+            // the incident's limited list of places. Otherwise a CronJob, which has a new pod at
+            // each run, would cause replies for ever.
             Novelty::NewPlace => {
                 target.audience == Audience::People
                     && (placement.has_reopened || incident.lists_place_of(alert))

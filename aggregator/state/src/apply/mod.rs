@@ -308,7 +308,8 @@ impl State {
         &self.exceptions
     }
 
-    /// Number of the last change of a listed incident. Mere repetitions of its findings are none.
+    /// Number of the last change of a listed incident. A mere repetition of a finding does not
+    /// count as a change.
     pub fn last_incident_change(&self) -> u64 {
         self.incidents.last_change()
     }

@@ -30,10 +30,13 @@ pub struct NewCluster {
 }
 
 impl State {
-    /// Continues this state as another cluster. Members of the old cluster detect this and stop.
+    /// Turns this state into that of a new cluster, which has a new ID and one member. The ID of
+    /// the old cluster is kept as an ancestor, so that members of the old cluster detect that it
+    /// was replaced, and stop.
     pub fn start_new_cluster(&mut self, new_cluster: &NewCluster) {
-        // The old cluster may have delivered any pending notification, so mark all of them as
-        // possible duplicates, including findings that still wait.
+        // The old cluster may have delivered any pending notification, and any finding that still
+        // waits for one. So the waiting findings are turned into notifications first, and then all
+        // notifications are marked as possible duplicates.
         let mut ignored_effects = Vec::new();
         self.flush_all(&mut ignored_effects);
         for id in self.outbox.iter().map(|(id, _)| *id).collect::<Vec<_>>() {
@@ -56,8 +59,10 @@ impl State {
         self.expiry_clock.advance(self.now, *at);
         self.now = self.now.max(*at);
 
-        // The old cluster may have given the next numbers to other alerts, which archives have. It
-        // has numbered fewer than one alert per millisecond.
+        // Alerts without a sequence get their IDs from the counter `direct_through`. The old
+        // cluster may have counted further than this state, and sent those alerts to archives. To
+        // avoid reusing their IDs, the counter jumps to the time in milliseconds since 1970. That
+        // number is higher, because a cluster averages fewer than one such alert per millisecond.
         self.direct_through = self.direct_through.max(self.now.0);
 
         self.accounts.end_sessions();
@@ -72,8 +77,8 @@ impl State {
         );
     }
 
-    /// Takes back the time that a wrong clock has added. What has happened since `now` by that clock
-    /// has then happened at `now`, so that nothing waits for a time in the far future.
+    /// Sets the time of the state back to `now`, after a wrong clock has advanced it. Later times
+    /// in the tables are moved back too, so that nothing waits for a time in the far future.
     fn set_clock_back(&mut self, now: UnixMillis) {
         self.now = now;
         self.expired_at = now;

@@ -167,8 +167,9 @@ impl State {
         Ok(())
     }
 
-    /// Removes what incidents no longer need that had ended by this time, and reports those that
-    /// have expired.
+    /// Removes the data that is no longer needed of incidents that had ended by `time`. Incidents
+    /// that expire to make room are counted and written to the audit log. Then the status of all
+    /// messages is updated.
     pub(super) fn sweep_incidents(&mut self, time: UnixMillis, effects: &mut Vec<Effect>) {
         let expired = BTreeSet::from_iter(self.incidents.sweep(time));
         if !expired.is_empty() {

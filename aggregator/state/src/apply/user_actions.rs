@@ -8,8 +8,9 @@ use crate::{
     UserAction, UserActionError, View, rfc3339,
 };
 
-/// How long a change counts as a repetition. An agent refuses a repeated request for longer, so that none is
-/// carried out twice with one entry.
+/// For this long, `UserAction::RecordOnce` adds no second entry to the audit log for the same
+/// change by the same author. An agent refuses a repeated request for longer than this, so no
+/// request is carried out twice with only one entry in the audit log.
 const REPETITION_MS: u64 = 5 * 60_000;
 
 impl State {

@@ -146,7 +146,8 @@ impl Encoded {
         let raw = value.to_format(format)?;
         let (bytes, raw_length) = if T::IS_COMPRESSED && raw.len() >= COMPRESSED_BYTES_MIN {
             let mut compressed = zstd::bulk::compress(&raw, COMPRESSION_LEVEL)?;
-            // The log keeps its latest entries in memory, and counts only their length.
+            // The log keeps its latest entries in memory and counts only their length, so unused
+            // capacity would take memory that is not counted.
             compressed.shrink_to_fit();
             (compressed, Some(raw.len()))
         } else {

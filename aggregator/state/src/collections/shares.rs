@@ -47,9 +47,10 @@ impl Shares {
         self.pool(kind).used >= limits.pool
     }
 
-    /// Returns whether the sender should give up old entries to make room for new ones. That is so
-    /// from three quarters of its limit on, or of an equal share while three quarters of the pool
-    /// are used. The pool is back below that mark before all senders are down to this share.
+    /// Returns whether the sender should evict old entries to make room for new ones: it uses more
+    /// than three quarters of its share. Its share is normally the limit for one sender. While more
+    /// than three quarters of the pool are used, the share is at most an equal part of the pool. So
+    /// the pool is back at that mark at the latest when no sender is crowded any more.
     pub(crate) fn is_crowded(&self, sender: &Sender, limits: ShareLimits) -> bool {
         let pool = self.pool(sender.kind);
         let share = if pool.used > limits.pool / 4 * 3 {

@@ -108,8 +108,8 @@ pub(crate) struct Message {
     /// How the receiver identifies the message, if it can update it. The reference is empty if the
     /// receiver identifies messages by their key, as pagers do.
     pub(crate) reference: Option<Text>,
-    /// Whether somebody has decided about one of its incidents. From then on, the message may wake
-    /// nobody any more.
+    /// Whether one of the incidents of the message has been decided or has expired. After that, a
+    /// reply might go unnoticed, so a further finding may need a new message.
     pub(crate) is_decided: bool,
 
     /// The status that the receiver was told last.

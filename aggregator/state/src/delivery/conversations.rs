@@ -239,7 +239,7 @@ impl Receiver {
 
     /// Evicts delivered messages of crowded senders: first the closed ones, and of each the oldest.
     /// A message stays while it follows an incident of another sender that is not closed. Returns
-    /// the number of evicted messages that were not closed.
+    /// the number of evicted messages that were not closed and had a `reference` for updates.
     fn evict_messages(&mut self, name: &Text, outbox: &Outbox, incidents: &Incidents) -> u64 {
         let concerns_others = |message: &Message| {
             let mut followed = message.incidents.iter().filter_map(|id| incidents.get(*id));

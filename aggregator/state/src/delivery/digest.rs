@@ -31,7 +31,8 @@ const SAMPLE_BYTES_MAX: usize = 16 << 10;
 /// supported fleet.
 pub(crate) const INCIDENTS_MAX: usize = 10_000;
 
-/// What an entry, and a kind or an incident, take of a share in addition to their texts.
+/// The bytes that are charged to a share in addition to the texts: `ENTRY_BYTES` for each entry,
+/// and `REFERENCE_BYTES` for each kind of counted findings and for each incident.
 const ENTRY_BYTES: usize = 400;
 pub(crate) const REFERENCE_BYTES: usize = 80;
 
@@ -418,7 +419,7 @@ impl Digest {
         self.incidents.is_empty() && self.named().next().is_none()
     }
 
-    /// Returns the finding if the digest has exactly one, and shows it.
+    /// Returns the only finding of the digest, if there is exactly one and it is a shown finding.
     pub(crate) fn single(&self) -> Option<&Entry> {
         self.shown.first().filter(|_| self.len() == 1)
     }

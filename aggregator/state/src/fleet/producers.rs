@@ -101,7 +101,8 @@ impl Counted {
             return Err(BatchError::Gap { expected });
         }
 
-        // A batch must not continue the alerts of a twin, even if their number happens to fit.
+        // A cloned or reverted machine may send exactly the next sequence by chance. Its batch is a
+        // conflict if the time of its previous alert differs from that of the last stored alert.
         let previous_times = start.previous_time_nanos.zip(self.last_time);
         if start.first == expected && previous_times.is_some_and(|(sent, stored)| sent != stored) {
             return Err(BatchError::Conflict);

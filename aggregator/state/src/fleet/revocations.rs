@@ -108,7 +108,8 @@ impl Revocations {
         // newer than the revocation. A second revocation must cover that certificate too, so it is
         // dated at least a second after the previous one.
         if let Some(previous) = self.all.get(&key) {
-            // The previous date may lie ahead itself. Such seconds must not add up.
+            // The previous revocation may itself be dated in the future. It counts as no later than
+            // the new one, so that repeated revocations do not move the date further and further.
             let previous_at = previous.at.min(new.at);
             new.at = new.at.max(previous_at.plus_ms(1_000));
         }

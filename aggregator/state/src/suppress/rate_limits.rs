@@ -94,7 +94,8 @@ struct Charge {
 struct Charges {
     limit: [Charge; 4],
     reserve: [Charge; 4],
-    /// The limit of the sender for all rules, which is part of both ways.
+    /// The charge against the limit of the sender for all rules. Both `limit` and `reserve` contain
+    /// this charge.
     all_rules: Charge,
     /// The bucket that shows a recent notification about the resource, which is part of `reserve`.
     recent: Charge,

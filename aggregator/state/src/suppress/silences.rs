@@ -252,7 +252,8 @@ pub(crate) struct Silences {
     by_id: BTreeMap<Uuid, Silence>,
     /// Alerts suppressed by silences that were removed.
     expired_alerts: u64,
-    /// It is built on demand, and removed whenever a silence is added or removed.
+    /// The index that finds the silences that can match an alert. It is built on demand, and
+    /// dropped whenever a silence is added or removed.
     #[serde(skip)]
     index: Option<Arc<SilenceIndex>>,
 }

@@ -36,7 +36,8 @@ fn with_new_origin(alert: &mut StoredAlert, number: u128) {
     alert.resource = alert.hostname.clone();
 }
 
-/// Gives the alert 256 KiB and its own rule, so that only the share limits the notifications.
+/// Gives the alert an output of 256 KiB and a rule of its own. The rate limit of a rule then does
+/// not apply, and only the sender's share of memory limits the notifications.
 fn with_large_body(alert: &mut StoredAlert, number: u128) {
     alert.rule = format!("rule {number}").into();
 
@@ -95,8 +96,8 @@ fn million_findings_of_one_sender_change_nothing_of_another() {
     assert!(state.incidents().count() < 50_000);
     assert!(state.to_format(FORMAT).unwrap().len() < 20 << 20);
 
-    // The other sender's next attack is an incident of its own, and is sent at once. Its earlier
-    // message still follows its incident.
+    // The next attack on `db-1` gets an incident of its own, and is notified at once. When an
+    // earlier incident of `db-1` is resolved, the receiver still gets that update.
     deliver_all(&mut state);
     run(
         &mut state,
@@ -327,7 +328,7 @@ fn crowded_sender_loses_no_incident_and_no_message_in_which_another_has_a_part()
         ]
     );
 
-    // Both messages still follow their incidents.
+    // The receiver still gets an update when either of the two open incidents is acknowledged.
     deliver_all(&mut state);
     for origin in ["shop", "row+db-1"] {
         let line = format!("172801s acknowledge {origin}");

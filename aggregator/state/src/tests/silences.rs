@@ -593,8 +593,9 @@ fn author_is_the_one_who_sent_the_request() {
     );
 }
 
-/// A notification does not know on which other hosts the findings have occurred that it only
-/// counts. So a silence for one host cancels them only if they cannot have other hosts.
+/// A notification only counts some findings instead of listing them, and does not store their
+/// hosts. So a silence for one host cancels counted findings only if they cannot have occurred on
+/// another host. The findings of a workload (`=web-1`) can, so their notification stays pending.
 #[test]
 fn silence_for_one_host_keeps_counted_findings_of_a_workload() {
     for (rule, count, receiver) in [("burst", 4, "hook"), ("loud", 600, "chat")] {

@@ -115,14 +115,15 @@ pub enum IncidentEvent {
         note: Text,
     },
     /// The acknowledged incident is open again, because of findings that its assignee has not seen.
-    /// `rule` is that of the finding, if it arrived after the acknowledgement.
+    /// `rule` is the rule of the new finding. It is `None` if the findings arrived before the
+    /// acknowledgement, but after the revision that the assignee had seen.
     Reopened {
         rule: Option<Text>,
     },
     /// The component is healthy again, which has resolved the incident.
     Recovered,
     Expired,
-    /// A node has decided about a response. All in the record is what its agent has said.
+    /// A node has decided about a response. The whole record is only what the node's agent reports.
     Responded {
         agent: Sender,
         record: Box<Record>,

@@ -8,8 +8,8 @@ use tiercel_proto::AlertId;
 use crate::keys::hash_texts;
 use crate::{Sender, StoredAlert, UnixMillis};
 
-/// What a finding takes of the share of its sender, including its part of the table and the marks
-/// of two receivers.
+/// The bytes of memory that a finding counts against the share of its sender. They include the
+/// finding's entry in the table, and the marks of two receivers.
 pub(crate) const FINDING_BYTES: usize = 336;
 
 /// Identifies a finding together with one of the places in which it has occurred.
@@ -50,7 +50,7 @@ pub(crate) struct Finding {
     pub(crate) marks: Vec<Mark>,
 }
 
-/// The alert of a finding of which the following ones are duplicates.
+/// The latest alert of a finding that was no duplicate. Later duplicates refer to this alert.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Reported {
     pub(crate) alert: AlertId,
@@ -69,9 +69,10 @@ pub(crate) struct Mark {
     pub(crate) until: UnixMillis,
     /// The number of the alert that the receiver knows, as in [`Reported`].
     pub(crate) number: u64,
-    /// Set if a notification only counts the alert instead of listing it. Such a notification
-    /// cannot name the finding when a silence cancels it. So the state counts these cancellations,
-    /// and the mark is valid only while their number is still this one.
+    /// Set if a notification only counts the alert instead of listing it. When a silence cancels
+    /// counted findings, the state cannot tell whose marks to remove, so it only increases its
+    /// counter `cancellations`. This field has the value of that counter when the mark was set, and
+    /// the mark is valid only while the counter still has this value.
     pub(crate) cancellations: Option<u32>,
 }
 

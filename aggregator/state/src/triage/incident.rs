@@ -22,8 +22,8 @@ const QUIET_MS: u64 = HOUR_MS;
 /// origin that is never quiet does not last for ever.
 const LENGTH_MS_MAX: u64 = 24 * HOUR_MS;
 
-/// Limit for the rules of an incident. Falco's and our rules together are fewer. A further rule
-/// begins a new incident.
+/// Limit for the number of different rules in an incident. It is more than the rules of Falco and
+/// of Tiercel together. An alert of a further rule begins a new incident.
 pub(crate) const RULES_MAX: usize = 256;
 /// Limit for the findings of one rule in an incident: more than the default rate limit lets through
 /// for one resource in a day.
@@ -35,15 +35,17 @@ const CONTRIBUTORS_MAX: usize = 32;
 /// Limit for the entries of the log. Beyond it, the oldest entry that is no comment and no response is
 /// removed.
 const LOG_ENTRIES_MAX: usize = 400;
-/// Limit for the comments among them. Further comments are rejected.
+/// Limit for the comments in the log. Further comments are rejected.
 const COMMENTS_MAX: usize = LOG_ENTRIES_MAX / 2;
-/// Limits for the records of responses among them, and for those of one agent. Half of each is kept for
-/// the records of what has had an effect. The history has the further ones.
+/// Limits for the records of responses in the log: in total, and from one agent. A record of a
+/// response that has changed nothing on its node is logged only below half of each limit. Records
+/// beyond the limits are only in the history.
 const RESPONSES_MAX: usize = 150;
 const RESPONSES_OF_AGENT_MAX: usize = 50;
 
-/// What an incident and each of its rules, places, further occurrences and further contributors
-/// take of a share, in addition to their texts.
+/// The bytes of memory that count against the share of a sender, in addition to the length of
+/// texts: for the incident itself, and for each of its parts. A part is a rule, a place, an
+/// occurrence of a finding after its first, or a contributor after the first.
 const INCIDENT_BYTES: usize = 800;
 const PART_BYTES: usize = 160;
 
@@ -52,8 +54,9 @@ pub struct Incident {
     /// Normally the ID of its first alert.
     pub id: AlertId,
     pub origin: Origin,
-    /// The row of the queue. It follows from the first alert that [needs a
-    /// decision](Self::needs_decision), so that routine notices do not put an attack into their row.
+    /// The row of the queue that shows the incident. It is taken from the first alert that [needs a
+    /// decision](Self::needs_decision). Otherwise an attack that follows a routine notice would
+    /// appear in the row of that notice.
     pub row: RowKey,
     /// The sender of the first alert, whose share the incident counts against.
     pub sender: Sender,
@@ -89,8 +92,8 @@ pub struct Incident {
     findings: PersistentMap<Fingerprint, Finding>,
     /// The occurrences of the findings beyond their first ones, each with its sender.
     further_occurrences: PersistentMap<Occurrence, Sender>,
-    /// Whether a finding with a warning was muted, inhibited or only counted, so that a reader of the
-    /// notifications may not know it.
+    /// Whether a finding with at least the priority warning was muted, inhibited, or only counted
+    /// in a notification. A person who has read all notifications may then not know that finding.
     pub(crate) has_untold_findings: bool,
 }
 
@@ -248,8 +251,9 @@ impl Incident {
                 .is_some_and(|rule| rule.findings >= FINDINGS_PER_RULE_MAX)
     }
 
-    /// Adds an alert, and charges `sender` for the memory that it takes. An acknowledged incident is
-    /// open again if the alert is news. `window_ms` is the deduplication window.
+    /// Adds an alert, and charges `sender` for the memory that it takes. An acknowledged incident
+    /// is opened again if the alert is at least a notice and no mere repetition of a known finding.
+    /// `window_ms` is the deduplication window.
     pub(super) fn add(
         &mut self,
         id: AlertId,
@@ -288,7 +292,8 @@ impl Incident {
             return;
         }
 
-        // The findings end with their incident, and must not do so within their window.
+        // An incident lasts at least one deduplication window. Its findings end with it, so after
+        // an earlier end a duplicate would be notified as a new finding.
         let quiet_at = now.plus_ms(QUIET_MS.max(window_ms));
         let latest = self.first_at.plus_ms(LENGTH_MS_MAX.max(window_ms));
         self.ends_at = quiet_at.min(latest);
@@ -509,7 +514,8 @@ impl Incident {
         self.log.push(LogEntry { at, event });
     }
 
-    /// Logs the record of a response and charges its agent, unless the log has it or has no room.
+    /// Adds the record of a response to the log, and charges the agent's share for its memory. Does
+    /// nothing if the log already has the record, or has reached a limit for such records.
     pub(super) fn log_response(
         &mut self,
         agent: &Sender,

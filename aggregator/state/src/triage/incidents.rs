@@ -35,14 +35,15 @@ const LIMITS: ShareLimits = ShareLimits {
 
 /// A resolved or expired incident is kept this long after it was closed.
 const CLOSED_KEPT_MS: u64 = 90 * DAY_MS;
-/// An incident makes room for others only if it has had no alert and no decision for this long, so
-/// that a flood cannot push out the attack that came just before it.
+/// An incident can be evicted only if it has had no alert and no decision for this long, so that a
+/// flood cannot push out the attack that came just before it.
 const PROTECTED_MS: u64 = DAY_MS;
-/// Limit for expired incidents, which count against no share. Beyond it, the least severe ones of
-/// the senders that have the most are removed.
+/// Limit for expired incidents, which do not count against their sender's share of memory. Beyond
+/// the limit, the senders with the most expired incidents lose their least severe ones.
 const EXPIRED_MAX: usize = 10_000;
 
-/// Limit for the latest changes. A client that missed more of them reads its lists again.
+/// Limit for the entries in `Incidents::changes`. A client that has missed more changes of
+/// incidents than this must read its lists again.
 const CHANGES_MAX: usize = 4_096;
 
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
@@ -57,7 +58,8 @@ pub(crate) struct Incidents {
     overflows: BTreeMap<Sender, UnixMillis>,
     /// When an incident last expired.
     expired_at: Option<UnixMillis>,
-    /// The incidents of the latest changes, the oldest first, and the number of the last change.
+    /// For each of the latest changes, the ID of the changed incident, the oldest change first.
+    /// Changes are numbered, and `last_change` is the number of the newest one.
     changes: VecDeque<AlertId>,
     last_change: u64,
 }
@@ -93,7 +95,8 @@ impl Incidents {
         self.latest.get(origin).copied()
     }
 
-    /// Logs the record of a response, if its agent has a part in the incident and room in its share.
+    /// Adds the record of a response to the log of an incident. The agent must be one of the listed
+    /// contributors of the incident, and must have room in its share.
     pub(crate) fn log_response(
         &mut self,
         id: AlertId,
@@ -184,7 +187,8 @@ impl Incidents {
     ) -> Placement {
         let sender = alert.originator();
 
-        // An overflow incident is never replaced: its further rules have become one.
+        // An incident without room for the alert's rule is replaced by a new one. An overflow
+        // incident is not, because `overflow` has renamed its further rules to `OTHER_RULES`.
         let running = self.running(alert.origin.key, now).filter(|incident| {
             alert.origin.kind == OriginKind::Overflow || incident.has_room_for_rule(&alert.rule)
         });
@@ -257,8 +261,9 @@ impl Incidents {
         }
     }
 
-    /// Removes what ended incidents no longer need, and makes room for crowded senders. Returns the
-    /// incidents that have expired for that.
+    /// Drops the findings of ended incidents, and removes ended incidents that are too old or not
+    /// listed. Then makes room for senders whose share is nearly used up. Returns the incidents
+    /// that have expired to make that room.
     pub(crate) fn sweep(&mut self, now: UnixMillis) -> Vec<AlertId> {
         self.overflows.retain(|_, at| now.since_ms(*at) < HOUR_MS);
 
@@ -293,9 +298,10 @@ impl Incidents {
         expired
     }
 
-    /// Takes old incidents from crowded senders: first the resolved ones, then the open ones, and
-    /// of each the least severe and then the oldest. An incident in which other senders have a part
-    /// is never taken. Returns the open ones, which have expired.
+    /// Frees memory of senders whose share is nearly used up. Their old resolved incidents are
+    /// removed first, and then their old open incidents expire. In both steps the least severe
+    /// incidents go first, and among equally severe ones the oldest. An incident with several
+    /// senders is left alone. Returns the incidents that have expired.
     fn make_room(&mut self, now: UnixMillis) -> Vec<AlertId> {
         let mut candidates: Vec<Arc<Incident>> = self
             .iter()
@@ -359,8 +365,9 @@ impl Incidents {
         }
     }
 
-    /// Moves the times after `now` back to it. An incident with such an alert ends, because its
-    /// findings would count as notified until that time returns.
+    /// Sets all stored times that are later than `now` to `now`. An incident with such a time loses
+    /// its findings, which would otherwise count as notified until the clock reaches that time
+    /// again. The incident also ends, unless it is about a component.
     pub(crate) fn set_clock_back(&mut self, now: UnixMillis) {
         self.overflows.clear();
         self.expired_at = self.expired_at.min(Some(now));
@@ -426,7 +433,8 @@ impl Incidents {
         self.changes.push_back(id);
     }
 
-    /// Returns whether the shares are what the incidents take.
+    /// Returns whether the bytes that are charged to each sender equal the sum over the incidents
+    /// that have not expired.
     #[cfg(test)]
     pub(crate) fn are_shares_right(&self) -> bool {
         let mut shares = Shares::default();

@@ -24,8 +24,8 @@ pub(crate) struct AddArguments {
     ingest: Option<String>,
 }
 
-/// Registers the member. What the new host needs goes to standard output alone, so that it can be
-/// redirected to a file or to a shell.
+/// Registers the member. Standard output gets only the join command or the join token for the new
+/// host, so that it can be redirected to a file or to a shell.
 pub(super) async fn add(
     client: &Client,
     arguments: &AddArguments,

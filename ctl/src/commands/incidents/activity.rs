@@ -84,7 +84,8 @@ pub(super) fn describe(process: &RunningProcess) -> String {
     format!("{} ({})", process.command, facts.join(", "))
 }
 
-/// The routine indicators are only counted.
+/// Returns a line for each indicator that is not routine, and a last line with the number of
+/// routine indicators if there are any.
 pub(super) fn indicator_lines(activity: &Activity) -> Vec<String> {
     let notable = activity.indicators.iter().filter(|it| !it.routine);
     let mut lines =

@@ -305,7 +305,7 @@ async fn show(client: &Client, selection: &Selection, output: &mut Output) -> an
     let details: IncidentDetails = client.get(&selection.path(), &[]).await?;
     warn(details.missing.as_slice());
 
-    // An agent that cannot be asked must not hide the incident.
+    // If the request for the running processes fails, the incident is shown nevertheless.
     let mut running = Vec::new();
     if !output.is_data() {
         running = match activity::running(client, &details.incident.id).await {

@@ -119,7 +119,8 @@ pub(super) async fn undo(
     print(&decided, &ResponseOutcome::Undone, output)
 }
 
-/// Fails if the node has decided otherwise than expected, so that a script notices.
+/// Prints what the node has decided about a response. Then fails if the result is not `expected`,
+/// so that a script notices.
 fn print(
     decided: &ResponseResult,
     expected: &ResponseOutcome,

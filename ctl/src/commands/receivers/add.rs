@@ -57,7 +57,8 @@ pub(super) async fn add(
 ) -> anyhow::Result<()> {
     let name = &arguments.name;
     let mut receiver = receiver_of(arguments)?;
-    // Typing takes time, so the configuration is read afterwards.
+    // Ask for the secret before reading the configuration, which could become outdated while the
+    // user types.
     let secret = arguments.secret.as_deref().map(read_secret).transpose()?;
 
     let mut draft = Draft::read(client).await?;
@@ -110,7 +111,8 @@ fn receiver_of(arguments: &AddArguments) -> anyhow::Result<Value> {
     Ok(json!({ "name": arguments.name, "mode": mode, &arguments.kind: settings }))
 }
 
-/// Reads a list, a number or a boolean. Everything else is a text, even if YAML would differ.
+/// Parses the value of a `KEY=VALUE` setting as a list, a number or a boolean. Any other value
+/// stays a text, even if YAML would read it as something else.
 fn value_of(text: &str) -> anyhow::Result<Value> {
     if text.starts_with('[') && text.ends_with(']') {
         return parse(text);
@@ -157,7 +159,8 @@ fn put_receiver(config: &mut Value, receiver: Value, replaces: bool) -> anyhow::
     Ok(())
 }
 
-/// Keeps the options that all kinds have. Above all, a new secret must not turn an archive into a
+/// Returns `receiver` with the options of the existing receiver `known` that do not depend on the
+/// kind, such as `mode`. Otherwise replacing the secret of an archive would turn the archive into a
 /// notifying receiver without a route.
 fn with_options_of(known: &Value, mut receiver: Value) -> Value {
     if let Some(receiver) = receiver.as_object_mut() {
@@ -203,7 +206,8 @@ async fn state_of(client: &Client, name: &str) -> anyhow::Result<Receiver> {
     found.with_context(|| format!("the member cannot use {name}; see `tiercelctl cluster doctor`"))
 }
 
-/// Sends an alert on the way of all others, and waits until the receiver has got a notification.
+/// Sends a test alert through the normal routing, and waits until the receiver has got a
+/// notification.
 async fn send_test_alert(
     client: &Client,
     arguments: &AddArguments,

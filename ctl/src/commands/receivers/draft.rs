@@ -34,7 +34,8 @@ impl Draft {
         })
     }
 
-    /// Returns the number of the new version, when the connected member uses it.
+    /// Applies the draft, and waits until the connected member uses it. Returns the number of the
+    /// new version.
     ///
     /// # Errors
     /// If the draft is invalid, or if somebody else has applied a version since it was read.

@@ -95,7 +95,8 @@ async fn sign(
         return Ok(());
     }
 
-    // The key exists because the cluster is not trusted, so a person must read what it presents.
+    // Exceptions are signed because the cluster is not trusted. So a person must read the
+    // exceptions that the cluster has returned before they are signed.
     for exception in &chosen {
         message(&describe(exception).join("\n"));
     }

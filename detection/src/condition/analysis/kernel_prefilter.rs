@@ -157,8 +157,9 @@ fn of_comparison(
             number(Quantity::Renamed, only_true())
         }
         FieldId::UserUid => of_numbers(Quantity::User, comparison, negated),
-        // The kernel knows only whether a process is in a container. That is required if the
-        // comparison fails for `host`, the ID that processes outside containers have.
+        // The kernel knows only whether a process is in a container. Processes outside containers
+        // have the ID `host`. If the comparison fails for that ID, the kernel can require a
+        // container.
         FieldId::ContainerId if !holds(&Value::text("host")) => {
             number(Quantity::Contained, only_true())
         }

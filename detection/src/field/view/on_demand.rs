@@ -212,13 +212,14 @@ fn observed_name(event: &Event, id: FieldId) -> Option<&Text> {
     (Some(named_end(socket, id)?) == socket.remote).then_some(name)
 }
 
-/// Returns the names in rules that the agent itself has resolved to the address of the field.
+/// Returns those host names from the rules that resolve to the address which the field is about.
+/// The agent has looked up these names itself.
 fn resolved_names(event: &Event, id: FieldId) -> Option<std::sync::Arc<[Text]>> {
     let socket = event.fd.as_ref()?.socket.as_ref()?;
     host(event)?.names_of(named_end(socket, id)?.address)
 }
 
-/// Returns the end of a socket whose host name the field is.
+/// Returns the end of the socket that a field is about, such as the server for `fd.sip.name`.
 #[expect(
     clippy::wildcard_enum_match_arm,
     reason = "the function is called only for host names"

@@ -4,9 +4,10 @@ use super::super::{FieldId, Value};
 use crate::event::cgroup::is_managed_by_user;
 use crate::event::{Origin, Process, User};
 
-/// Returns the value of a field `origin.*`. Processes in containers have none of these fields,
-/// unless a user has started the container without root: that user could name it like any other.
-/// `open_logins` is [`EventContext::open_logins`](crate::event::EventContext::open_logins).
+/// Returns the value of a field `origin.*`. Processes in containers have none of these fields. The
+/// exception is a container below the service manager of a user, because that user could give its
+/// cgroup the name of any other container. `open_logins` is
+/// [`EventContext::open_logins`](crate::event::EventContext::open_logins).
 #[expect(
     clippy::wildcard_enum_match_arm,
     reason = "the other fields belong to other classes"
@@ -33,7 +34,8 @@ pub fn origin_value<'a>(
 
 /// Returns the name of the user of an origin, or the ID of a user without a name.
 fn user_name<'a>(user: &'a User, process: &'a Process) -> Value<'a> {
-    // A name from LDAP can arrive after the login has begun. The process then has it.
+    // A user name from LDAP can arrive after the login has begun. The origin then lacks the name,
+    // but the login user or the user of the process may have it.
     let named = [user, &process.login_user, &process.user]
         .into_iter()
         .find(|known| known.id == user.id && !matches!(&*known.name, "" | "<NA>"));

@@ -67,8 +67,9 @@ impl MergedItems {
 
     /// Adds the items and the Sigma documents of one file. Problems go to the report of the file.
     pub(crate) fn add_file(&mut self, name: &str, text: &str) {
-        // A missing plugin makes unknown fields a warning instead of an error. If only the previous
-        // file required that plugin, this does not apply to the new file.
+        // While `file_lacks_plugins` is set, a rule with an unknown field is skipped with a warning
+        // instead of an error. A file that requires a missing plugin sets the flag only for its own
+        // rules, so each file starts again with the value from the load options.
         self.file_lacks_plugins = self.lacks_plugins;
         let file = Arc::new(File::new(name, text, self.reports.len()));
         self.reports.push(FileReport {
@@ -416,7 +417,8 @@ impl MergedItems {
     fn warn_of_name_clash(&mut self, subject: &Subject<'_>, existing: &Scalar) {
         let (name, file) = (existing.value(), &existing.file.name);
         let is_builtin = file.starts_with(BUILTIN_DIRECTORY) && !file.ends_with(COMMON_MACROS_FILE);
-        // Falco defines `never_true` in the same way.
+        // Users are meant to redefine `allowed_*` and `expected_*`. Redefining `never_true` is
+        // harmless, because Falco's rules define that macro as the built-in rules do.
         let is_meant_to_be_replaced =
             name == "never_true" || name.starts_with("allowed_") || name.starts_with("expected_");
 

@@ -10,8 +10,9 @@ use nix::errno::Errno;
 
 /// Attaches a program beside those that the cgroup has.
 ///
-/// aya decides by the version of the kernel whether it creates a link. On a kernel with backports,
-/// such as that of RHEL 8, it would replace the programs of others, and ours would outlive the agent.
+/// This function makes the system call itself, because aya creates a link only if the version
+/// number of the kernel is high enough. On a kernel with backports, such as that of RHEL 8, aya
+/// would replace the programs of others, and our program would outlive the agent.
 pub(super) fn create_link(
     program: &ProgramFd,
     cgroup: &File,

@@ -337,7 +337,8 @@ impl Slot {
     ) {
         let program = self.program;
 
-        // Loading takes time, and a run that is skipped before the standbys are attached is lost.
+        // The standbys are loaded before the main program is attached, because loading takes time.
+        // A run that the kernel skips before the standbys are attached is lost.
         let loaded_standbys = program
             .needs_standbys(preemptible)
             .then(|| standby::load(object, program.typed, program.tracepoint, btf));
@@ -411,7 +412,8 @@ impl Slot {
             Link::PerfEvent(link) => {
                 std::mem::forget(find::<TracePoint>(object, perf_event::PROGRAM)?.take_link(link)?);
 
-                // The agent gives up capabilities after its start, and may now lack one for this.
+                // The agent gives up capabilities after its start, and may no longer be permitted
+                // to open a perf event. The hook then uses the typed tracepoint.
                 match self.attach_perf_event(object) {
                     Some(link) => Ok(link),
                     None => find::<BtfTracePoint>(object, program.typed)?
@@ -463,8 +465,8 @@ impl Hooks {
         self.preemptible
     }
 
-    /// Returns a map through which the self-protection program is called. A raw program cannot call
-    /// it.
+    /// Takes the map with this name, through which the capture calls the self-protection program.
+    /// Returns `None` if the hook uses a raw tracepoint, whose program cannot make that call.
     pub(super) fn take_self_protection_map(&mut self, name: &str) -> Option<Map> {
         let slot = self
             .slots

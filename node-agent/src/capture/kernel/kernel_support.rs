@@ -42,8 +42,8 @@ pub(super) fn notes() -> Vec<String> {
 }
 
 /// Returns advice if lockdown keeps BPF programs from reading the memory of the kernel. A pod may
-/// not see the setting, so `rejection`, the error for a program, is checked too: the kernel then
-/// treats the helper for these reads as unknown.
+/// not see the setting, so `rejection`, the error from loading a program, is checked too. Under
+/// lockdown, the kernel rejects the `bpf_probe_read` helpers as unknown.
 pub(super) fn lockdown(rejection: &str) -> Option<String> {
     let setting = Path::new("/sys/kernel/security/lockdown");
     let is_set = [setting.to_owned(), host_path(setting)]

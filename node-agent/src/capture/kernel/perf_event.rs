@@ -24,7 +24,8 @@ const EVENT_ID_FILE: &str = "/sys/kernel/tracing/events/raw_syscalls/sys_exit/id
 pub(super) enum PerfEventError {
     #[error("mount tracefs at /sys/kernel/tracing")]
     NoTracefs,
-    /// The kernels of Debian and Ubuntu have further levels of this setting, and use them by default.
+    /// The kernels of Debian and Ubuntu have levels of `kernel.perf_event_paranoid` above 2, and
+    /// use such a level by default.
     #[error(
         "permit perf_event_open: set kernel.perf_event_paranoid to 2, or grant the capability SYS_ADMIN"
     )]

@@ -48,7 +48,8 @@ impl ProcessIter {
         Ok(Self { object })
     }
 
-    /// Loads the program for a process that captures no events.
+    /// Loads the iterator without the programs of the capture. The responder needs this, because it
+    /// lists processes but captures no events.
     pub(crate) fn load_alone() -> Result<Self, ProcessIterError> {
         let btf = Btf::from_sys_fs().map_err(EbpfError::from)?;
         let namespace = nested_pid_namespace().unwrap_or(0);

@@ -60,7 +60,8 @@ impl SelfProtectionSlot {
         Self::contents(preemptible).map(|(name, _)| name)
     }
 
-    /// Takes the slots from the capture. There are none if its programs cannot make the call.
+    /// Takes the slots from the capture. There are none if the programs of the capture cannot call
+    /// the programs of self-protection.
     pub(super) fn take_all(hooks: &mut Hooks) -> Vec<Self> {
         let contents = Self::contents(hooks.preemptible());
         let slots = contents.filter_map(|(name, program)| {

@@ -27,11 +27,12 @@ pub(super) struct Preemptible {
 }
 
 impl Preemptible {
-    /// Recognises the two changes of Linux by the names that they have added to the kernel. If this
-    /// misses a preemptible kernel, its skipped runs still count as dropped events.
+    /// Finds out which programs this kernel can preempt, by looking in its BTF for names that Linux
+    /// 7.0 and 7.2 have added. If a preemptible kernel is not recognised, the runs that it skips
+    /// still count as dropped events.
     pub(super) fn of(btf: &Btf) -> Self {
-        // Since 7.0, tracepoints are protected by SRCU. Up to 6.12, the same variable had another
-        // use; those kernels lack the second name.
+        // Since 7.0, tracepoints are protected by SRCU. Kernels up to 6.12 have the same variable
+        // for another use, but they lack the function `bpf_local_irq_save`.
         let uses_srcu = has_type(btf, "tracepoint_srcu_srcu_data", BtfKind::Var)
             && has_type(btf, "bpf_local_irq_save", BtfKind::Func);
         // Since 7.2, programs on the tracepoints of system calls may sleep.

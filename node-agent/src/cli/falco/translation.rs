@@ -124,8 +124,9 @@ impl FalcoConfig {
         configure_containers(&mut config.containers, &settings.plugins);
         config.capture.event_drops = settings.drops.clone();
 
-        // Falco's alerts have only the fields of their outputs, and its allow lists rely on its own
-        // lookups of names.
+        // Falco's alerts have only the fields of their outputs, so no hashes are added. Allow lists
+        // written for Falco rely on it to resolve the host names in rules, so the agent does that
+        // too.
         config.hash_timeout = Duration::ZERO;
         config.dns.resolve_names_in_rules = true;
 

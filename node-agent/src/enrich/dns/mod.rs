@@ -25,7 +25,8 @@ const NAMES_KEPT: usize = 8_192;
 /// after their TTL, but in a cloud an address soon belongs to somebody else.
 const UNUSED_NAME_KEPT_NS: u64 = 6 * 3_600 * 1_000_000_000;
 
-/// The latest queries that are kept, and the time within which a resolver repeats a query.
+/// How many of the latest queries are kept, and the time within which another process's query for
+/// the same name counts as a repetition, as when a local resolver forwards the query.
 const QUERIES_KEPT: usize = 1_024;
 const REPEATED_WITHIN_NS: u64 = 10 * 1_000_000_000;
 
@@ -99,7 +100,8 @@ impl ObservedNames {
         }
     }
 
-    /// Sets whether the server of a message is configured, and stores the names that it gives.
+    /// Sets `is_server_configured` and `is_repeated` in a DNS message. If the message is an answer
+    /// of a configured resolver, stores its name for each of its addresses.
     pub(super) fn observe(
         &mut self,
         message: &mut DnsMessage,

@@ -8,7 +8,7 @@ use super::Network;
 use crate::enrich::lookup::LookupBudget;
 use crate::enrich::recent::RecentMap;
 
-/// More networks than a node has containers.
+/// The number of networks whose resolvers are cached. A node has fewer containers than this.
 const NETWORKS_KEPT: usize = 1_024;
 
 /// When `resolv.conf` is read again, so that a server that was removed from it loses its trust.

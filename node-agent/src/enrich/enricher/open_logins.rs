@@ -87,7 +87,8 @@ fn join_addresses<'a>(logins: impl Iterator<Item = &'a OpenLogin>, uid: u32) -> 
         return None;
     }
 
-    // Any user can open logins from ever new loopback addresses, to push the others out of the list.
+    // Loopback addresses go last, because a long list is cut. Otherwise any user could push the
+    // real addresses out of the list, by logging in from many loopback addresses.
     let mut addresses = Vec::from_iter(addresses);
     addresses.sort_by_key(|address| address.starts_with("127.") || *address == "::1");
     Some(origin::address_list(&addresses))

@@ -33,7 +33,8 @@ impl Enricher {
             }) => {
                 return self.update_identity(id, task, kernel_event.boot_ns);
             }
-            // The credentials of a packet are those that the process had when it chose the server.
+            // A DNS event has the user and group that the process had when it chose the server.
+            // They may be outdated, so they must not be copied to the process.
             KernelEventData::Dns(_) => return,
             KernelEventData::Fork(fork) => self.fork(id, fork, kernel_event.boot_ns),
             KernelEventData::Path(call) if call.result >= 0 => self.change_directory(id, call),

@@ -50,7 +50,9 @@ pub(crate) fn select(text: &str) -> Text {
 }
 
 fn select_within(text: &str, roots: &NamespaceRoots, nested_init: &[ProcessCGroup]) -> Text {
-    // The directories that also contain the init of a nested node would make the node a container.
+    // On a node that is itself a container, each path begins with the cgroup of that container, so
+    // every process would seem to run in a container. `shared_with_init` counts the leading names
+    // that a path shares with the cgroup of init, and these names are removed.
     let shared_with_init = |group: &ProcessCGroup, names: &[&str]| {
         let names_of_init = nested_init
             .iter()

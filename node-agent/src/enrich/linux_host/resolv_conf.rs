@@ -10,8 +10,9 @@ use crate::host_files::{host_proc, host_root_of};
 
 const RESOLV_CONF: &str = "/etc/resolv.conf";
 
-/// The servers to which systemd-resolved passes queries on. Programs that ask it through its Unix
-/// socket send no packets, so only these answers can name their connections.
+/// The file with the servers to which systemd-resolved forwards queries. A program that queries
+/// systemd-resolved through its Unix socket sends no DNS packets, so only the answers of these
+/// servers can name the connections of that program.
 const UPSTREAM_OF_RESOLVED: &str = "/run/systemd/resolve/resolv.conf";
 
 /// A container controls the size of its file, and the number of its servers.

@@ -14,7 +14,8 @@ use crate::enrich::parameters::anonymous_kind;
 /// Limit of file descriptors whose type is read; the same as in Falco.
 const DESCRIPTORS_MAX: usize = 4096;
 
-/// The descriptors in which an SSH server has its connection: it opens few files before it.
+/// The descriptors that are searched for the connection of an SSH server. The server opens few
+/// files before the connection, so the socket has a low number.
 const FIRST_DESCRIPTORS: std::ops::Range<u32> = 0..16;
 
 /// Limit for the sockets of a process that are named. Each name takes a pass over a table of sockets.

@@ -218,7 +218,8 @@ fn begin_login(process: &mut Process, user: Arc<User>) {
         }
         // Schedulers set the login user too, but their job begins with its command.
         Some(Launcher::Scheduler) => {}
-        // Another login user does not get a login rid of its address.
+        // A process that already belongs to a login stays in it. Otherwise root could hide the
+        // address of its login by setting another login user.
         _ if is_login(process) => {}
         Some(Launcher::Init) | None => {
             let name = names::local_login(process);
@@ -271,7 +272,8 @@ fn note_entry(process: &mut Process, previous: &PreviousProgram) {
         return;
     };
 
-    // What a start script runs is the server itself, and so is a server that executes itself again.
+    // Two programs are the server itself, and so are no entry: the program that a start script
+    // runs, and the program of a server that executes itself again.
     let is_started_by_server = previous.is_fork
         && previous.exe_path != process.exe_path
         && !programs::starts_servers(&previous.exe_path)

@@ -33,7 +33,8 @@ pub(crate) fn address_list(addresses: &[&str]) -> Text {
     })
 }
 
-/// `kept_len` gets the longest start of the text that fits, and returns how much of it is kept.
+/// Returns the text or, if it is too long, its start followed by a hash of the whole text.
+/// `kept_len` gets the longest start that fits, and returns how many bytes of that start are kept.
 fn shorten(text: &str, kept_len: impl Fn(&str) -> usize) -> Text {
     if text.len() <= TEXT_BYTES_MAX {
         return text.into();
@@ -83,7 +84,8 @@ pub(super) fn job(process: &Process) -> Text {
         return bounded(command);
     }
 
-    // A crontab can name another shell, which makes its commands other jobs.
+    // A crontab can name any program as its shell. The name includes that program, so the same
+    // command under another shell is a different job.
     bounded(&format!("{} {}", process.exe_path, process.arguments_text))
 }
 

@@ -160,8 +160,9 @@ fn joined(path: &UserPath) -> String {
     }
 }
 
-/// Replaces the links of /proc to the root and the current directory, which have another meaning
-/// for the agent.
+/// Rewrites a path that begins with a link in `/proc`: removes each leading `/proc/PID/root`, and
+/// replaces `/proc/self/cwd` or `/proc/thread-self/cwd` by `cwd`, the current directory of the
+/// process. If the agent followed `/proc/self`, it would reach its own directories.
 fn without_proc(whole: &str, cwd: &str) -> String {
     let names: Vec<&str> = whole
         .split('/')

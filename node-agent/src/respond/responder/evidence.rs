@@ -65,7 +65,8 @@ pub(super) struct Source {
 }
 
 impl Source {
-    /// Opens the process that has the PID. The caller must check afterwards that this is the instance.
+    /// Opens the process that now has the PID of `instance`. The PID may have been reused, so the
+    /// caller must check afterwards that `instance` is still running.
     pub(super) fn open(
         instance: Instance,
         ancestors: &str,
@@ -129,7 +130,8 @@ impl Evidence {
         ours.set_read_timeout(Some(HEAD_START))
             .map_err(Verdict::failed)?;
 
-        // A collector that hangs must not keep an isolation, the lock of the ledger, or the socket to the agent.
+        // The collector closes all other descriptors. If it hangs, it must not hold open the links
+        // of an isolation, the lock of the ledger, or the socket to the agent.
         let kept = [
             theirs.as_raw_fd(),
             source.directory.as_raw_fd(),

@@ -1,8 +1,10 @@
 //! What the responder must know after a restart: the budget, the active actions, the origins that have
 //! alerted, and the records that the agent may not have stored.
 //!
-//! An action is written here before it is taken. So that a full disk stops no action, two files keep their
-//! blocks and change places. They are not synced: a power failure also ends all that could be undone.
+//! An action is written to the ledger before it is taken. A full disk must not stop an action, so
+//! each write overwrites a spare file whose disk blocks are already allocated, and then exchanges
+//! that file with the ledger. The files are not synced, because a power failure also ends every
+//! pause and isolation.
 
 use std::collections::BTreeMap;
 use std::fs::{self, DirBuilder, File, OpenOptions, TryLockError};
@@ -59,7 +61,7 @@ pub(super) struct Content {
     pub(super) active: Vec<Active>,
     /// The digest of each origin, with the time of an alert.
     offenders: BTreeMap<String, u64>,
-    /// By their receipts.
+    /// The records that the agent has not confirmed yet, by their receipts.
     unreported: BTreeMap<u64, Entry>,
     last_receipt: u64,
 }
@@ -132,7 +134,7 @@ impl Ledger {
             write_error: None,
         };
 
-        // Each write gives one of the two files its blocks.
+        // Saving twice allocates the disk blocks of both the ledger and its spare file.
         ledger.save_if_possible();
         ledger.save_if_possible();
         Ok(Some(ledger))
@@ -331,7 +333,8 @@ impl Ledger {
 }
 
 impl Content {
-    /// A time in the future becomes the present, so that a clock that was set back blocks nothing for long.
+    /// Removes the spent actions, offenders and other times that have expired by `now`. A time in
+    /// the future is changed to `now`, so that a clock that was set back blocks nothing for long.
     pub(super) fn forget_until(&mut self, now: u64) {
         let is_within = |at: &mut u64, seconds| {
             *at = now.min(*at);

@@ -19,7 +19,8 @@ use crate::respond::messages::{Instance, Reach, Request, Subject, Verdict};
 
 const NO_CGROUP_KILL: &str = "killing a container needs cgroup.kill (Linux 5.14)";
 
-/// Each part is an error with the reason if the node lacks it.
+/// The facilities of the node with which the responder acts. If the node lacks a facility, its
+/// field is an error with the reason.
 #[derive(Debug)]
 pub(super) struct Means {
     processes: Result<Processes, String>,
@@ -194,7 +195,8 @@ impl Means {
                 })
             }
             Reach::Login { cgroups: paths, .. } if action == Action::Kill => {
-                // A session with a protected process loses its other processes one by one.
+                // The cgroup of a session is not killed as a whole if it contains a protected
+                // process. The other processes of that session are then killed one by one.
                 let mut cgroups = self.find_cgroups(paths, false).unwrap_or_default();
                 cgroups.retain(|cgroup| {
                     let as_list = std::slice::from_ref(cgroup);
@@ -213,7 +215,9 @@ impl Means {
         }
     }
 
-    /// The process is judged as it was at the event too: by now, `runc init` is the container's command.
+    /// Refuses a request if its process or container is protected. The process is checked both as
+    /// it is now and as it was at the event, because a process that was `runc init` at the event
+    /// may run the container's command by now.
     fn check_subject(
         &self,
         subject: &Subject,
@@ -237,7 +241,8 @@ impl Means {
         reason.map_or(Ok(()), |reason| Err(Verdict::refused(reason)))
     }
 
-    /// Returns those of the cgroups that have processes. `is_expected` says that one is known to run.
+    /// Returns those of the cgroups that have processes. If none has, the target is gone, unless
+    /// `is_expected` says that a process of the target still runs: then the action is unsupported.
     fn find_cgroups(&self, paths: &[String], is_expected: bool) -> Result<Vec<Cgroup>, Verdict> {
         let root = available(self.cgroups.as_ref())?;
         let found = paths.iter().filter_map(|path| root.cgroup(path));
@@ -266,7 +271,8 @@ impl Means {
         let cgroups = Vec::from_iter(paths.iter().filter_map(|path| root.cgroup(path)));
         let inside = BTreeSet::from_iter(cgroups.iter().flat_map(|cgroup| root.pids(cgroup)));
 
-        // A process that has just exited is in no cgroup either.
+        // A member that is missing in these cgroups may just have exited, so only the members that
+        // are still alive count as outside.
         let others = Vec::from_iter(members.into_iter().filter(|it| !inside.contains(&it.pid)));
         let outside = available(self.processes.as_mut())?
             .alive(&others)

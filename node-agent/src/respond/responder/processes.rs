@@ -121,7 +121,8 @@ impl Processes {
     }
 }
 
-/// The agent knows a process that is older than itself only from `/proc`, and so only in whole ticks.
+/// Returns whether an instance has this start time, either exactly or rounded down to a clock tick.
+/// For a process that is older than the agent, the agent has only the rounded time from `/proc`.
 fn has_start(instance: &Instance, started_boot_ns: u64) -> bool {
     let in_ticks = started_boot_ns - started_boot_ns % NANOSECONDS_PER_TICK;
     [started_boot_ns, in_ticks].contains(&instance.started_boot_ns)
@@ -143,8 +144,8 @@ fn signal_all(opened: &[(u32, OwnedFd)], signal: Signal) -> io::Result<usize> {
 
 /// Returns what a process is now, and what its parent is.
 ///
-/// The file `stat` of a process waits for an exec, which a user's file system can hold up for ever. So it is
-/// read only for a child of a runtime and for root's sshd.
+/// Reading `/proc/PID/stat` blocks while the process is in an exec, which a user's file system can
+/// hold up for ever. So that file is read only for a child of a runtime and for root's sshd.
 pub(super) fn identify(pid: u32) -> Option<(Identity, Option<Identity>)> {
     let mut identity = read_identity(pid)?;
     let parent_pid = parent_of(pid)?;
@@ -162,7 +163,7 @@ pub(super) fn identify(pid: u32) -> Option<(Identity, Option<Identity>)> {
         identity.is_fork = stat.is_ok_and(|stat| stat.flags & StatFlags::PF_FORKNOEXEC.bits() != 0);
     }
     if is_sshd(&identity) {
-        // Only the name of a connection has two ends.
+        // The name of a connected socket contains `->`, and that of a listening socket does not.
         let sockets = ip_sockets(ProcessKey {
             pid,
             started_boot_ns: 0,

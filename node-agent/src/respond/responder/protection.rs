@@ -1,4 +1,6 @@
-//! What is never a target. This is code and no condition, so that no rule and no upgrade can lose it.
+//! Decides which processes and containers are protected from all actions. The protection is written
+//! in Rust and not as a rule condition, so that no change of the rules and no upgrade can remove
+//! it.
 //!
 //! A program counts by the path of its executable on the host. Its name does not count, and neither does
 //! the same path in a container. An intruder would also like to be protected, and can load code into any

@@ -302,8 +302,9 @@ impl Spool {
 
     /// Goes back to the sequence that the cluster expects, if the cluster has lost its state.
     ///
-    /// A sequence after the first unacked one is no ack: the cluster may have other alerts under
-    /// these IDs. The retransmission finds that out.
+    /// If the cluster expects a later sequence than the first unacked one, that does not count as
+    /// an ack, because the cluster may have other alerts under these IDs. Sending the unacked
+    /// alerts again reveals whether it has.
     pub fn expect(&mut self, stream: StreamId, expected: Sequence) {
         if let Some(found) = self.stream_mut(stream)
             && expected < found.unacked

@@ -284,8 +284,8 @@ impl Stream {
         }
     }
 
-    /// Converts a read error into a gap. A gap ends at the next skipped range, which keeps its
-    /// reason and its rules.
+    /// Converts a read error into a gap. The gap ends before the next range of alerts that were
+    /// skipped on purpose, so that this range is still reported with its own reason and rule names.
     fn or_gap(&self, sequence: Sequence, found: Result<Found, Unreadable>) -> Found {
         let found = found.unwrap_or_else(|Unreadable { error, until }| {
             tracing::error!(%error, stream = %self.id, "failed to read spool segment, its alerts are lost");

@@ -27,7 +27,8 @@ pub const STEPS_LIMIT: Duration = Duration::from_secs(120);
 /// Time limit for the alerts after the last step.
 const ALERTS_LIMIT: Duration = Duration::from_secs(20);
 
-/// An alert that waits for its hashes can follow the last marker, by half of this time at most.
+/// How long to wait for further alerts after the last marker. By default, the agent delays an alert
+/// by up to 500 ms to add the hashes of its files, so that alert can follow the marker.
 pub const HASHES_LIMIT: Duration = Duration::from_secs(1);
 
 /// Name of the marker directory.

@@ -27,15 +27,18 @@ pub(super) struct Removals {
 }
 
 impl Removals {
-    /// `kept` are the rules of the bundle. With `keeps_builtin`, each agent keeps the built-in rules
-    /// of its own release, whose names can differ from those of this one.
+    /// Finds the rules that agents would lose with `bundle`. `kept` has the names of the rules in
+    /// the bundle. With `keeps_builtin`, no built-in rule counts as lost: each agent keeps the
+    /// built-in rules of its own release, whose names can differ from those in the aggregator's
+    /// release.
     pub(super) fn find(
         api: &Api,
         bundle: &Bundle,
         keeps_builtin: bool,
         kept: &BTreeSet<String>,
     ) -> Self {
-        // Each receiver is unknown until a rule set names it.
+        // At first, every agent that may get the bundle is in `unknown_agents`. The loop below
+        // takes out each agent whose rule set the cluster knows.
         let mut found = Self::default();
         api.view.read(&mut |state| {
             let receivers = state.agents().iter().filter(|(name, agent)| {
@@ -120,8 +123,10 @@ impl ActiveBundles {
     }
 }
 
-/// Returns whether an agent may get the bundle. The cluster does not store the labels of agents. So
-/// a new pool may take any agent that has no bundle, or whose pool has no more matchers.
+/// Returns whether an agent may get the bundle. If the bundle's selector already has a current
+/// bundle, only the agents of that pool get it. For a new selector, the answer is a guess, because
+/// the cluster does not store the labels of agents. Any agent may then get the bundle, unless the
+/// selector of its assigned bundle has more matchers than the new selector.
 fn may_receive(agent: &Text, bundle: &Bundle, bundles: &RuleBundles) -> bool {
     let assigned = bundles.get(bundles.report_of(agent).assigned);
     let selector = assigned.map(|rollout| &rollout.bundle.selector);

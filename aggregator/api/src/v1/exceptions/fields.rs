@@ -191,10 +191,12 @@ pub(super) fn too_wide(exception: &Exception) -> Option<&'static str> {
 fn is_narrow(field: &ExceptionField) -> bool {
     let name = &*field.name;
     field.values.iter().all(|value| match &*field.operator {
-        // A mask can stand for more than a password, such as the real server of a URL.
+        // A value with a masked secret is not narrow. The mask can hide more than a password, such
+        // as the real server of a URL.
         "=" => !value.contains(MASK),
         "startswith" => is_narrow_prefix(name, value),
-        // Only the server of a connection is known by the end of its name.
+        // A test of the end of a value is narrow only for a connection. Its name has the form
+        // `client->server`, so the end `->server` names the whole server.
         _ => name == "fd.name" && value.starts_with("->"),
     })
 }

@@ -404,7 +404,8 @@ async fn test(
     let (matched, are_incidents_complete) = matched;
     let is_complete = are_findings_complete && are_incidents_complete;
 
-    // Each alert of a listed incident matters, even a notice.
+    // Any alert that the exception would hide in a listed incident can be a conflict, even if the
+    // alert is only a notice.
     let own: BTreeSet<Fingerprint> = own.iter().copied().collect();
     let mut conflicts = incidents::select(api, |incident| {
         let counts = matched.get(&incident.id);
@@ -419,7 +420,8 @@ async fn test(
             conflicts.len()
         )),
         None if !is_complete => Some("a part of the history could not be searched".to_owned()),
-        // A proposed exception has no `own` findings, and stays valid when its alerts have expired.
+        // Only a preview passes `own` findings, and so only a preview must match an alert. An
+        // exception that was already proposed stays valid after its alerts have expired.
         None if findings.is_empty() && !own.is_empty() => Some("it matches no alert".to_owned()),
         None => None,
     };

@@ -20,8 +20,9 @@ use crate::resources::activity::{absence_of, refusal_of, time_text};
 use crate::resources::{incidents, search};
 use crate::{Api, ApiError};
 
-/// Limits for what one request reads. An agent sends about as much in a busy hour. The hosts of a workload
-/// have equal parts of them, so that one host cannot hide the others.
+/// Limits for the activity that one request reads. An agent sends about as much in a busy hour. If
+/// an incident has several hosts, each host gets an equal part of these limits, so that one host
+/// cannot crowd out the others.
 const MESSAGES_MAX: usize = 4_000;
 const ENTRIES_MAX: usize = 20_000;
 const BYTES_MAX: usize = 8 << 20;
@@ -148,7 +149,8 @@ impl Stored {
         Ok(stored)
     }
 
-    /// Adds the entries that match a query, up to one of these many equal parts of the limits.
+    /// Adds the entries that match a query, until the limit for messages, entries or bytes is
+    /// reached. Each limit is divided by `parts`, because that many calls share it.
     fn read_part(
         &mut self,
         history: &dyn Backend,

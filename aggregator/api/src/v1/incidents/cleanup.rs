@@ -84,8 +84,9 @@ const AUTHENTICATORS: [&str; 16] = [
     "usermod",
 ];
 
-/// The programs whose output has what they have read. What any other reader of a secret writes is
-/// mostly its log.
+/// The programs that copy their input to their output. If one of them reads a secret, the files
+/// that it writes count as copies of the secret. Other programs that read a secret mostly write
+/// only their logs.
 const COPIERS: [&str; 10] = [
     "base64", "cat", "cp", "dd", "gzip", "install", "rsync", "tar", "xz", "zip",
 ];
@@ -111,8 +112,8 @@ pub(super) fn find(entries: &[Recorded], alerts: &[Alerted]) -> Vec<rest::Cleanu
 
     let mut found = Vec::new();
     for Recorded { hostname, entry } in entries {
-        // A process chooses its name, so an intruder can keep a secret off this list. Its command still
-        // shows the file.
+        // A process chooses its name, so an intruder can pose as an authenticator and keep a secret
+        // off the cleanup list. The incident's list of commands still shows that the file was read.
         let is_authenticator = is_one_of(&AUTHENTICATORS, &entry.command_line);
         let is_copying = copying_processes.contains(&(hostname, entry.pid));
 

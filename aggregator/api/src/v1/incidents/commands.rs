@@ -20,8 +20,9 @@ const QUIET_MAX: usize = 1_000;
 /// Limit for each list of a command.
 const LIST_MAX: usize = 20;
 
-/// A command is shown this often at its own place in the order, unless its runs follow each other.
-/// Further runs are added to the last place, so that a loop stays short.
+/// Limit for the rows of a command that runs repeatedly with other commands in between. Further
+/// runs are counted in the last of these rows, so that a loop stays short. Runs that directly
+/// follow each other share one row anyway.
 const PLACES_MAX: usize = 3;
 
 /// An entry of the journal of a host.
@@ -162,7 +163,8 @@ impl<'a> Rows<'a> {
         command.omitted += add_all(list(command), [entry.target.clone()]);
     }
 
-    /// `known` is the latest row of the same process.
+    /// Adds a row for the command that an exec starts. `known` is the index of the latest row of
+    /// the same process, if it has one.
     fn add_exec(&mut self, host: &'a str, entry: &JournalEntry, known: Option<usize>) {
         if let Some(parent) = self.latest.get(&(host, entry.parent_pid)) {
             self.rows[*parent].has_children = true;
@@ -205,7 +207,8 @@ impl<'a> Rows<'a> {
             return;
         }
 
-        // Without a journal, a finding is one row that counts its alerts itself.
+        // If no row knows the process, as on a host without a journal, only the first alert of a
+        // finding gets a row. The finding has the count of its other alerts.
         if !alerted.is_first && known.is_none() {
             return;
         }
@@ -268,7 +271,8 @@ fn merge(command: &mut rest::Command, other: rest::Command) {
         + add_all(&mut command.secrets, other.secrets);
 }
 
-/// Unlike the other lists, that of the findings has no limit, so that no finding is lost.
+/// Adds the findings that a command lacks. Unlike the other lists of a command, this list has no
+/// limit, so that no finding is lost.
 fn add_findings(findings: &mut Vec<usize>, more: impl IntoIterator<Item = usize>) {
     for finding in more {
         if !findings.contains(&finding) {
@@ -291,7 +295,9 @@ fn fold(commands: impl Iterator<Item = rest::Command>) -> Vec<rest::Command> {
         ];
         let places = places.entry(identity.map(String::clone)).or_default();
 
-        // A new finding keeps its own time. What a shell does between its commands is no repetition.
+        // `last` is the earlier row into which this run is folded, if there is one. A run with a
+        // finding that this row lacks is not folded, so that the finding keeps its own time. What a
+        // shell does between its commands (`started_earlier`) does not count as a loop.
         let last = places.last().copied().filter(|last| {
             let is_known = command
                 .findings

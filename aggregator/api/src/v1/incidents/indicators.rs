@@ -20,7 +20,8 @@ const VALUE_BYTES_MAX: usize = 512;
 #[derive(Debug, Default)]
 struct Found<'a> {
     indicators: Vec<rest::Indicator>,
-    /// The files that the incident has written. Such a file is no routine, wherever it is.
+    /// The files that the incident has written. The hash of such a file is never marked as routine,
+    /// even if the file has the path of a system program.
     written: HashSet<&'a str>,
 }
 
@@ -145,7 +146,9 @@ impl Found<'_> {
     fn add(&mut self, kind: IndicatorKind, value: &str, source: &str, routine: bool) {
         let indicators = &mut self.indicators;
 
-        // A copy of a system program under another name is no routine.
+        // A value that occurs again stays routine only if this occurrence is routine too. The hash
+        // of a system program, for example, is no longer routine once a copy of it runs from
+        // elsewhere.
         if let Some(known) = indicators.iter_mut().find(|it| it.value == value) {
             if known.routine && !routine {
                 known.routine = false;

@@ -15,7 +15,8 @@ pub(super) fn describe(incident: &Incident, principal: &Principal) -> Vec<rest::
         .collect()
 }
 
-/// A record can be about a pod or a rule outside of a scope, so a user with one sees only own responses.
+/// Returns whether the user may see an entry of the log. An entry about a response can name a pod
+/// or a rule outside of the user's scope, so users with a scope see only their own responses.
 fn may_see(entry: &LogEntry, principal: &Principal) -> bool {
     let IncidentEvent::Responded { record, .. } = &entry.event else {
         return true;

@@ -110,8 +110,8 @@ pub(super) async fn find(
     })
 }
 
-/// Returns the other incidents whose activity has a rare hash or URL among the indicators, each with
-/// the first of these.
+/// Returns the other incidents whose activity contains one of the rare hashes or URLs in
+/// `indicators`. Each incident is mapped to the first such indicator that it contains.
 async fn sharing_indicators(
     api: &Api,
     principal: &Principal,
@@ -142,7 +142,7 @@ async fn sharing_indicators(
         ..Query::default()
     };
     search::run_in(api, api.history.activity(), query, move |history, query| {
-        // Ingest makes the hashes and URLs of activity its tags.
+        // When activity is stored, its hashes and URLs become its tags, so the search tests `tags`.
         let others_with = |indicators: &[rest::Indicator]| {
             let tags = Vec::from_iter(indicators.iter().map(|it| quote(&it.value))).join(",");
             let Ok(condition) = SearchCondition::parse(&format!("tags intersects ({tags})")) else {
@@ -155,7 +155,8 @@ async fn sharing_indicators(
             Ok::<_, HistoryError>(Vec::from_iter(found.into_keys().filter(|id| *id != own_id)))
         };
 
-        // Most incidents share nothing, which one search shows.
+        // Most incidents share no indicator with others. One search for all indicators together
+        // detects that case, and saves a search for each indicator.
         let mut shared = HashMap::new();
         if others_with(&wanted)?.is_empty() {
             return Ok(shared);
@@ -235,8 +236,8 @@ impl<'a> Nodes<'a> {
         addresses(login).find_map(|address| {
             let nodes = self.0.get(&address)?;
 
-            // Many nodes have the same address on their bridge for containers. A login from an
-            // address of its own node did not come from another one.
+            // Many nodes have the same address on their bridge for containers. If the node on which
+            // the login happened has the address itself, the login did not come from another node.
             if agents(login).any(|agent| nodes.contains(agent)) {
                 return None;
             }

@@ -129,8 +129,9 @@ impl Report {
         Ok(self.known_alerts(&self.repetitions(api).await?))
     }
 
-    /// Reads the first alerts of the incident, because the later alerts of a finding can come from
-    /// other processes than its first alert. The page is empty if that cannot be so.
+    /// Reads the oldest alerts of the incident, because the later alerts of a finding can come from
+    /// other processes than its first alert. Returns an empty page without a search unless a
+    /// finding has several alerts and names its processes.
     async fn repetitions(&self, api: &Api) -> Result<Page, ApiError> {
         let has_repetitions = self
             .entries

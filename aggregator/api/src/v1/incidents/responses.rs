@@ -23,7 +23,8 @@ use crate::{Api, ApiError};
 /// How long the agent may take. It waits for its responder for half of this time.
 const TIMEOUT: Duration = Duration::from_secs(12);
 
-/// Limits for what a client sends. With the target, a reason fits into an entry of the audit log.
+/// Limits for the texts that a client sends. A reason must be short enough to fit into one entry of
+/// the audit log, together with the description of the target.
 const REASON_BYTES_MAX: usize = 400;
 const ID_BYTES_MAX: usize = 64;
 
@@ -150,7 +151,8 @@ struct Host {
 }
 
 impl Host {
-    /// `pid` is a process that the answer must not leave out.
+    /// Asks the agent `name` for the running processes of an incident. The agent's list is limited,
+    /// so `pid` can name a process that it must not leave out.
     async fn ask(
         api: &Api,
         principal: &Principal,
@@ -228,7 +230,8 @@ impl Host {
             return Err(no_answer(api, &self.name, answer, hint));
         };
 
-        // A target can have descendants of other origins. A user with a scope learns only their number.
+        // The target can have descendant processes that belong to other origins. A user with a
+        // scope does not get their command lines, and sees them only in the number of processes.
         decided.commands.truncate(COMMANDS_MAX);
         decided
             .commands

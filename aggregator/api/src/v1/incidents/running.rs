@@ -83,14 +83,16 @@ pub(super) async fn find(
     Ok(running)
 }
 
-/// Asks one agent. Its answer begins with the PID `first`, or else with the processes of the alerts.
+/// Asks one agent for the running processes in the origins of these alerts. The answer begins with
+/// the process whose PID is `first`. Without `first`, it begins with the processes of the alerts.
 pub(super) async fn ask(
     api: &Api,
     agent: &str,
     alerts: &[&Alerted],
     first: Option<u32>,
 ) -> Option<agent_response::Kind> {
-    // The pods of a workload have one incident, but different fields.
+    // The request can name several origins: the pods of a workload share one incident, but each pod
+    // has its own origin fields.
     let mut wanted = v1::ListProcesses::default();
     for Alerted { alert, .. } in alerts {
         let origin = OriginFields::of(alert);

@@ -97,8 +97,9 @@ pub(super) fn compile(
     builder.finish()
 }
 
-/// Returns the pairs of trigrams of which a path must contain one to pass the first usable test of a
-/// path. Returns none if there is no such test.
+/// Translates the first usable path test among `tests` into pairs of trigrams. A path can pass that
+/// test only if it contains both trigrams of at least one pair. The result is empty if no path test
+/// is usable.
 fn path_trigrams(call: &Call, tests: &[KernelTest]) -> Vec<[Trigram; 2]> {
     let mut patterns = tests.iter().filter_map(|test| match test {
         KernelTest::Path(PathSubject::Given | PathSubject::Descriptor, patterns)

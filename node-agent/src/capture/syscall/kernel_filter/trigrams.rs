@@ -140,7 +140,7 @@ mod tests {
 
     #[test]
     fn rarest_trigrams_are_selected() {
-        // "had" is as rare, but has the hash of a common trigram.
+        // The trigram "had" is as rare as the selected ones, but has the hash of a common trigram.
         assert_eq!(rarest(b"/etc/shadow"), Some([*b"dow", *b"ado"]));
         assert_eq!(rarest(b"../"), Some([*b"../"; 2]));
         assert_eq!(

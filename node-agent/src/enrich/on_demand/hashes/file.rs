@@ -176,7 +176,8 @@ fn regular(found: File) -> Option<File> {
     found.metadata().ok()?.is_file().then_some(found)
 }
 
-/// Hashes a file that was only found so far. It may grow meanwhile, so only `size` bytes are read.
+/// Opens and hashes a file of which `found` is an `O_PATH` descriptor. The file may grow meanwhile,
+/// so only `size` bytes are read.
 fn digest(found: &File, size: u64) -> std::io::Result<String> {
     let mut content = File::open(format!("/proc/self/fd/{}", found.as_raw_fd()))?.take(size);
     let mut context = Context::new(&SHA256);

@@ -59,7 +59,8 @@ const DEBT_FACTOR: u32 = 4;
 /// The journal gets a twentieth of a core.
 const JOURNAL_DEBT_FACTOR: u32 = 20;
 
-/// Above the first debt only small files are hashed, and above the second debt none.
+/// While the debt exceeds `DEBT_OF_LARGE_FILES_MAX`, only small files are hashed. While it exceeds
+/// `DEBT_MAX`, no file is hashed.
 const DEBT_OF_LARGE_FILES_MAX: Duration = Duration::from_secs(20);
 const DEBT_MAX: Duration = Duration::from_secs(40);
 const SMALL_FILE_BYTES_MAX: u64 = 4 << 20;
@@ -152,8 +153,9 @@ impl Default for Hashes {
 }
 
 impl Hashes {
-    /// Creates the hashes of the journal. Unlike those of detection, a file that they skip is no problem
-    /// of the agent's health: the searches of the journal report it.
+    /// Creates the instance that hashes files for the journal. A file that this instance skips does
+    /// not degrade the agent's health. Instead, a search of the journal reports that hashes are
+    /// missing.
     pub fn for_journal() -> Self {
         let hashes = Self::default();
         lock(&hashes.state).purpose = Purpose::Journal;

@@ -189,7 +189,8 @@ impl Simulation {
             .filter(|file| file.extension().is_some_and(|end| end == "segment"))
             .collect();
 
-        // A name begins with the random spool ID, which the generation follows.
+        // A file name begins with the spool ID, which is random. Sort by the rest of the name,
+        // which begins with the generation.
         files.sort_by_key(|file| {
             let name = file.file_name().unwrap().to_str().unwrap();
             name.split_once('-').unwrap().1.to_owned()
