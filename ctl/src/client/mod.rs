@@ -234,10 +234,10 @@ impl Client {
     }
 
     /// Returns `host:port` of the server, for a command that the user will run on another host. If
-    /// the host is `localhost` or begins with `127.`, also prints that the user must replace it.
+    /// the host is `localhost` or a loopback address, also prints that the user must replace it.
     pub(crate) fn server_for_others(&self) -> String {
         let host = self.server.host_str().unwrap_or_default();
-        if host == "localhost" || host.starts_with("127.") {
+        if matches!(host, "localhost" | "[::1]") || host.starts_with("127.") {
             crate::output::message(&format!("replace {host} by the name of this aggregator"));
         }
         let port = self.server.port_or_known_default().unwrap_or_default();
