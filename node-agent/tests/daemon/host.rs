@@ -385,25 +385,30 @@ fn killed_helpers_are_replaced() {
         WAIT_FOR_NAMES,
         NO_COMMANDS,
     );
+    let count = |result: &str| {
+        agent.metric(&format!(
+            "tiercel_agent_name_lookups_total{{result=\"{result}\"}}"
+        ))
+    };
 
-    // Kill the workers, and run a program as a user that does not exist. The rule `Names` reports
-    // that program, and needs the name of the user.
+    // Run a program as a user that does not exist. The rule `Names` reports that program, and needs
+    // the name of the user. At its start, the agent also looks up the users of other tests'
+    // processes. Lookups are answered in their order, so those are counted when the alert arrives.
+    shell.run("setpriv --reuid 61241 /bin/true names");
+    agent.nth_alert("Names", 1);
+    let unknown_before = count("unknown");
+
+    // Kill the workers, and do the same with another user.
     let workers = format!("$(pgrep -P $(pgrep -P {} tiercel-helper))", agent.pid());
     shell.run(&format!(
-        "kill -KILL {workers}; setpriv --reuid 61234 /bin/true names"
+        "kill -KILL {workers}; setpriv --reuid 61242 /bin/true names"
     ));
-    agent.nth_alert("Names", 1);
+    agent.nth_alert("Names", 2);
 
     // The result `unknown` is the right answer, so a new worker has done the lookup. Without a
     // worker, the lookup would have failed or timed out.
-    assert_eq!(
-        agent.metric("tiercel_agent_name_lookups_total{result=\"failed\"}"),
-        0
-    );
-    assert_eq!(
-        agent.metric("tiercel_agent_name_lookups_total{result=\"unknown\"}"),
-        1
-    );
+    assert_eq!(count("failed"), 0);
+    assert_eq!(count("unknown"), unknown_before + 1);
     assert!(
         !agent
             .get("/metrics")
