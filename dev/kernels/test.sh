@@ -65,6 +65,9 @@ default_cpus() { # default_cpus SCENARIO
 variants() { # variants SCENARIO
   case $1 in
     preemption | hostile) echo "${PREEMPT:-lazy full lazy-perf full-perf}" ;;
+    # Without perf events, three agents on one emulated CPU of Linux 7.3 sometimes report a drop.
+    # docs/reference/kernels.md describes that limit.
+    nested) echo with-perf ;;
     cgroups) echo "${LAYOUTS:-v1 hybrid v2}" ;;
     *) echo default ;;
   esac
