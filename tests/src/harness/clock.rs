@@ -6,6 +6,10 @@ use std::time::Duration;
 /// Path of the library from Debian's package libfaketime, below the directory of the architecture.
 const LIBRARY: &str = "faketime/libfaketimeMT.so.1";
 
+/// A killed process leaves the library's files in `/dev/shm`, named by its PID. On Debian 13, a
+/// later process with the same PID can hang at its start. Our clocks do not need these files.
+const WITHOUT_SHARED_MEMORY: &str = "FAKETIME_DISABLE_SHM=1";
+
 /// Wall clock that is wrong by a number of seconds.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SkewedClock {
@@ -23,12 +27,13 @@ impl SkewedClock {
     }
 
     /// Environment variables for the process.
-    pub(super) fn environment(&self) -> [String; 4] {
+    pub(super) fn environment(&self) -> [String; 5] {
         [
             format!("LD_PRELOAD={}", self.library.display()),
             format!("FAKETIME={:+}s", self.seconds_ahead),
             "FAKETIME_DONT_FAKE_MONOTONIC=1".to_owned(),
             "NO_FAKE_STAT=1".to_owned(),
+            WITHOUT_SHARED_MEMORY.to_owned(),
         ]
     }
 }
@@ -67,13 +72,14 @@ impl AdjustableClock {
     }
 
     /// Environment variables for a process, as arguments of `env`.
-    pub fn environment(&self) -> [String; 5] {
+    pub fn environment(&self) -> [String; 6] {
         [
             format!("LD_PRELOAD={}", self.library.display()),
             format!("FAKETIME_TIMESTAMP_FILE={}", self.file.display()),
             "FAKETIME_CACHE_DURATION=1".to_owned(),
             "FAKETIME_DONT_FAKE_MONOTONIC=1".to_owned(),
             "NO_FAKE_STAT=1".to_owned(),
+            WITHOUT_SHARED_MEMORY.to_owned(),
         ]
     }
 }
