@@ -152,6 +152,9 @@ export async function violations(page: Page): Promise<string[]> {
 
 /** Returns the WCAG violations in the dark and the light theme, and takes a picture of each. */
 export async function violationsInBothThemes(page: Page, name: string): Promise<string[]> {
+  // A panel can appear before the page behind it has loaded its heading.
+  await page.locator("h1").first().waitFor({ state: "attached" });
+
   const found: string[] = [];
   for (const colorScheme of ["dark", "light"] as const) {
     await page.emulateMedia({ colorScheme });
