@@ -263,11 +263,14 @@ fn container_is_isolated_paused_and_killed_and_its_neighbour_runs() {
 }
 
 /// Starts Docker, and an agent with these rules and policies.
+///
+/// The directory comes first in the result, so that the caller drops it last. It contains the socket
+/// through which the containers are removed.
 fn start_with_policies(
     test: &str,
     condition: &str,
     changes: Value,
-) -> Option<(Host, Docker, Scratch)> {
+) -> Option<(Scratch, Docker, Host)> {
     if let Some(why) = missing_kernel_support() {
         skip(test, &why);
         return None;
@@ -282,7 +285,7 @@ fn start_with_policies(
         config["rules"]["files"] = json!([scratch.write("rules.yaml", &rule).unwrap()]);
         config["response"] = permitting_all(&scratch, changes);
     })?;
-    Some((host, docker, scratch))
+    Some((scratch, docker, host))
 }
 
 const ALARM: &str = "evt.type = execve and proc.args = alarm";
@@ -291,7 +294,7 @@ const ALARM: &str = "evt.type = execve and proc.args = alarm";
 fn container_that_forks_and_exits_in_a_loop_is_emptied() {
     let policies =
         json!([{ "rule": "Alarm", "do": ["kill"], "target": "container", "dry_run": false }]);
-    let Some((host, mut docker, _scratch)) =
+    let Some((_scratch, mut docker, host)) =
         start_with_policies("response-loop", ALARM, json!({ "policies": policies }))
     else {
         return;
@@ -325,7 +328,7 @@ fn nothing_is_killed_without_metadata() {
         "target": "container",
         "dry_run": false,
     });
-    let Some((mut host, mut docker, _scratch)) =
+    let Some((_scratch, mut docker, mut host)) =
         start_with_policies("response-metadata", ALARM, json!({ "policies": [policy] }))
     else {
         return;
@@ -372,7 +375,7 @@ fn policy_that_kills_on_every_exec_spares_the_runtime_and_ends_with_the_budget()
         "policies": [{ "rule": "Alarm", "do": ["kill"], "dry_run": false }],
         "budget": { "per_hour": 3 },
     });
-    let Some((mut host, mut docker, scratch)) =
+    let Some((scratch, mut docker, mut host)) =
         start_with_policies("response-wrong", every_exec, changes)
     else {
         return;
