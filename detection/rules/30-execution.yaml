@@ -236,10 +236,12 @@
   condition: (never_true)
 
 # runc 1.1 starts a copy of itself from memory. Any program can give its copy that name, so the parent must be an installed runc.
+# The directories of Kubernetes distributions count only for root, because a container can have a writable volume at any of them.
 - macro: is_copy_of_runc
   condition: >
     (proc.exepath startswith 'memfd:runc_cloned:' and basename(proc.pexepath) = runc
-     and proc.pexepath pmatch (system_program_directories, host_program_directories, /home/kubernetes/bin))
+     and (proc.pexepath pmatch (system_program_directories)
+          or (user.uid = 0 and proc.pexepath pmatch (host_program_directories, /home/kubernetes/bin))))
 
 - rule: Program run from anonymous memory
   desc: >
@@ -263,9 +265,11 @@
       - {evt.type: execve, proc.exepath: 'memfd:runc_cloned:/proc/self/exe', proc.is_exe_from_memfd: true, proc.pexepath: /usr/bin/bash}
       - {evt.type: execve, proc.exepath: 'memfd:runc_cloned:/proc/self/exe', proc.is_exe_from_memfd: true, proc.pexepath: /tmp/runc}
       - {evt.type: execve, proc.exepath: 'memfd:runc_cloned:/proc/self/exe', proc.is_exe_from_memfd: true, proc.pexepath: /home/ann/runc}
+      - {evt.type: execve, proc.exepath: 'memfd:runc_cloned:/proc/self/exe', proc.is_exe_from_memfd: true, proc.pexepath: /var/lib/k0s/bin/runc, user.uid: 1000}
       - {evt.type: execve, proc.exepath: /usr/lib/x86_64-linux-gnu/ld-linux-x86-64.so.2, proc.args: /proc/self/fd/3}
     quiet:
       - {evt.type: execve, proc.name: '6', proc.exepath: 'memfd:runc_cloned:/proc/self/exe', proc.is_exe_from_memfd: true, proc.pexepath: /usr/sbin/runc}
+      - {evt.type: execve, proc.exepath: 'memfd:runc_cloned:/proc/self/exe', proc.is_exe_from_memfd: true, proc.pexepath: /var/lib/k0s/bin/runc, user.uid: 0}
       - {evt.type: execve, proc.name: cat, proc.exepath: /usr/bin/cat, proc.is_exe_from_memfd: false}
 
 - macro: allowed_deleted_program
