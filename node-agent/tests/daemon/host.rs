@@ -92,12 +92,16 @@ fn users_of_the_name_service_are_named_in_their_first_event() {
             run_as(61_234, 0);
             check_alert(&agent, "Names", 4, "<alice.ldap root");
             check_alert(&agent, "Names", 5, "<<NA> root");
-            assert_eq!(
-                agent.metric("tiercel_agent_name_lookups_total{result=\"failed\"}"),
-                1
-            );
+            assert_eq!(count_lookups(&agent, "failed"), 1);
         }
     }
+}
+
+/// Returns how many lookups in the name service have ended with this result.
+fn count_lookups(agent: &Agent, result: &str) -> u64 {
+    agent.metric(&format!(
+        "tiercel_agent_name_lookups_total{{result=\"{result}\"}}"
+    ))
 }
 
 #[test]
@@ -117,11 +121,6 @@ fn ids_in_failed_calls_are_not_looked_up() {
     } else {
         ("failed", "unknown")
     };
-    let count = |result| {
-        agent.metric(&format!(
-            "tiercel_agent_name_lookups_total{{result=\"{result}\"}}"
-        ))
-    };
 
     // Runs the commands, and then a program that causes alert `number` of the rule `Names`. The
     // program runs as a new unknown user, 61231 or 61232, which costs one lookup. Returns the
@@ -133,11 +132,11 @@ fn ids_in_failed_calls_are_not_looked_up() {
         ));
         agent.nth_alert("Names", number);
         assert_eq!(
-            count(wrong_result),
+            count_lookups(&agent, wrong_result),
             0,
             "lookups with the result `{wrong_result}`"
         );
-        count(expected_result)
+        count_lookups(&agent, expected_result)
     };
 
     // The first call runs no command (`:`), and only takes the count. In the second call, an
@@ -385,18 +384,13 @@ fn killed_helpers_are_replaced() {
         WAIT_FOR_NAMES,
         NO_COMMANDS,
     );
-    let count = |result: &str| {
-        agent.metric(&format!(
-            "tiercel_agent_name_lookups_total{{result=\"{result}\"}}"
-        ))
-    };
 
     // Run a program as a user that does not exist. The rule `Names` reports that program, and needs
     // the name of the user. At its start, the agent also looks up the users of other tests'
     // processes. Lookups are answered in their order, so those are counted when the alert arrives.
     shell.run("setpriv --reuid 61241 /bin/true names");
     agent.nth_alert("Names", 1);
-    let unknown_before = count("unknown");
+    let unknown_before = count_lookups(&agent, "unknown");
 
     // Kill the workers, and do the same with another user.
     let workers = format!("$(pgrep -P $(pgrep -P {} tiercel-helper))", agent.pid());
@@ -407,8 +401,8 @@ fn killed_helpers_are_replaced() {
 
     // The result `unknown` is the right answer, so a new worker has done the lookup. Without a
     // worker, the lookup would have failed or timed out.
-    assert_eq!(count("failed"), 0);
-    assert_eq!(count("unknown"), unknown_before + 1);
+    assert_eq!(count_lookups(&agent, "failed"), 0);
+    assert_eq!(count_lookups(&agent, "unknown"), unknown_before + 1);
     assert!(
         !agent
             .get("/metrics")
