@@ -130,6 +130,12 @@ impl Scenario {
     /// Fires the timers of the state up to this time, and delivers what they cause.
     pub(super) fn run_timers(&mut self, until: UnixMillis) {
         let mut state = self.server.cluster.state.lock().unwrap();
+
+        // The clock of a new state is in 1970. As in a real cluster, the first command sets it.
+        if state.now() == UnixMillis(0) {
+            state.apply(Command::Tick { at: until });
+        }
+
         while state.next_due() <= until {
             let at = state.next_due();
             state.apply(Command::Tick { at });
