@@ -6,8 +6,12 @@ use std::time::{Duration, Instant};
 
 use anyhow::Context;
 
-/// Polling interval.
-const POLL_INTERVAL: Duration = Duration::from_millis(20);
+/// The pause after an attempt is this many times as long as the attempt. Many conditions start a
+/// program or open a TLS connection, and without such a pause they would keep a core busy.
+const PAUSE_FACTOR: u32 = 4;
+
+const PAUSE_MIN: Duration = Duration::from_millis(20);
+const PAUSE_MAX: Duration = Duration::from_millis(500);
 
 /// Polls a condition until it returns a value. `TIERCEL_TEST_SLOWDOWN` multiplies the limit, for
 /// emulated machines.
@@ -28,12 +32,14 @@ pub fn wait_for<T>(
     loop {
         // Fail only after an attempt that began after the deadline. A slow attempt that began
         // earlier may end after the deadline, but report the state from when it began.
-        let is_last = Instant::now() >= deadline;
+        let began_at = Instant::now();
+        let is_last = began_at >= deadline;
         if let Some(value) = condition() {
             return Ok(value);
         }
         anyhow::ensure!(!is_last, "timeout after {limit:?} waiting for {what}");
-        sleep(POLL_INTERVAL);
+
+        sleep((began_at.elapsed() * PAUSE_FACTOR).clamp(PAUSE_MIN, PAUSE_MAX));
     }
 }
 
