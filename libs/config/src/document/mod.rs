@@ -1,9 +1,11 @@
 //! A configuration file with the environment on top of it, and the errors found in both.
 
+use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
 use std::marker::PhantomData;
 use std::ops::{Bound, Range, RangeBounds};
+use std::sync::{Mutex, PoisonError};
 
 use schemars::{JsonSchema, SchemaGenerator};
 use serde::de::{DeserializeOwned, IgnoredAny};
@@ -626,8 +628,28 @@ fn json_lines(root: &Node) -> String {
         .collect()
 }
 
-/// The keys of a type.
+/// Returns the keys of a type. They are cached, because they come from the type's schema, and
+/// generating the schema of all receivers takes much longer than reading a configuration.
 fn keys<T: JsonSchema>() -> Vec<String> {
+    static KEYS_BY_SCHEMA_ID: Mutex<BTreeMap<Cow<'static, str>, Vec<String>>> =
+        Mutex::new(BTreeMap::new());
+    let cache = || {
+        KEYS_BY_SCHEMA_ID
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+    };
+
+    if let Some(keys) = cache().get(&T::schema_id()) {
+        return keys.clone();
+    }
+
+    // The lock is not held meanwhile, because generating a schema may itself read a document.
+    let keys = keys_in_schema::<T>();
+    cache().insert(T::schema_id(), keys.clone());
+    keys
+}
+
+fn keys_in_schema<T: JsonSchema>() -> Vec<String> {
     let schema = SchemaGenerator::default().into_root_schema_for::<T>();
     let properties = schema
         .get("properties")
