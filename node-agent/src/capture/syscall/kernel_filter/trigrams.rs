@@ -24,6 +24,18 @@ static BYTE_COUNTS: LazyLock<[usize; 256]> = LazyLock::new(|| {
     })
 });
 
+/// How often each hash occurs among the trigrams of [`COMMON`].
+static HASH_COUNTS: LazyLock<Vec<usize>> = LazyLock::new(|| {
+    let mut counts = vec![0; 1 << HASH_BITS];
+    for trigram in COMMON.array_windows() {
+        counts[hash(*trigram)] += 1;
+    }
+    counts
+});
+
+/// The number of bits that [`hash`] returns.
+const HASH_BITS: u32 = 12;
+
 /// Three bytes within one path component and its slashes. BPF programs read the components from the
 /// leaf to the root, so a trigram cannot span two of them.
 pub(super) type Trigram = [u8; 3];
@@ -71,10 +83,7 @@ fn rarest(text: &[u8]) -> Option<[Trigram; 2]> {
 /// Returns how common a trigram is: how often it or another with its hash occurs in [`COMMON`], and
 /// how often its bytes do.
 fn frequency(trigram: &[u8]) -> (usize, usize) {
-    let collides = |known: &&[u8]| {
-        hash([known[0], known[1], known[2]]) == hash([trigram[0], trigram[1], trigram[2]])
-    };
-    let occurrences = COMMON.windows(3).filter(collides).count();
+    let occurrences = HASH_COUNTS[hash([trigram[0], trigram[1], trigram[2]])];
     let byte_occurrences = trigram
         .iter()
         .map(|byte| BYTE_COUNTS[usize::from(*byte)])
@@ -100,7 +109,8 @@ pub(super) fn add(table: &mut PathTrigrams, trigrams: [Trigram; 2], alternative:
 
 /// Returns the index of a trigram, as `alternatives_of_trigram` does in the BPF program.
 fn hash([first, second, third]: Trigram) -> usize {
-    (u32::from_le_bytes([first, second, third, 0]).wrapping_mul(0xc2b2_af00) >> 20) as usize
+    let product = u32::from_le_bytes([first, second, third, 0]).wrapping_mul(0xc2b2_af00);
+    (product >> (u32::BITS - HASH_BITS)) as usize
 }
 
 #[cfg(test)]
