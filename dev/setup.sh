@@ -181,7 +181,7 @@ need_packages() {
     need nats-server nats-server
     need mosquitto mosquitto
     need pip3 python3-pip
-    need chromium chromium
+    if ! first_command chromium-headless-shell chromium >/dev/null; then missing+=(CHROMIUM); fi
   fi
   if [ "$purpose" = test ] || [ "$purpose" = test-all ] || [ "$purpose" = check ]; then
     need node nodejs
@@ -199,6 +199,7 @@ need_packages() {
 how_to_install() {
   local names=" ${missing[*]} "
   names=${names/ CLANG / clang llvm }
+  names=${names/ CHROMIUM / chromium }
   if [ "$purpose" = build ] && command -v dnf >/dev/null; then
     names=${names/ build-essential / gcc }
     echo "run \`sudo dnf install${names/ libbpf-dev / libbpf-devel }\`, and repeat the command" | sed 's/ `,/`,/'
@@ -221,6 +222,11 @@ install_packages() {
         fi
       done
       [ "$package" = clang ] || packages+=("${package/clang/llvm}")
+    fi
+    if [ "$package" = CHROMIUM ]; then
+      # The tests are faster with the headless shell, which Ubuntu does not have.
+      package=chromium-headless-shell
+      apt-cache show "$package" >/dev/null 2>&1 || package=chromium
     fi
     packages+=("$package")
   done

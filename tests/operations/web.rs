@@ -38,11 +38,18 @@ fn missing_tools(package: &str) -> Option<&'static str> {
         .then_some("packages are missing, run `make setup`")
 }
 
+/// Finds a browser. The headless shell is preferred, because it needs the least CPU time.
 fn chromium() -> Option<PathBuf> {
     let paths = std::env::var_os("PATH")?;
-    let names = ["chromium", "chromium-browser", "google-chrome"];
-    std::env::split_paths(&paths)
-        .flat_map(|path| names.map(|name| path.join(name)))
+    let names = [
+        "chromium-headless-shell",
+        "chromium",
+        "chromium-browser",
+        "google-chrome",
+    ];
+    names
+        .into_iter()
+        .flat_map(|name| std::env::split_paths(&paths).map(move |path| path.join(name)))
         .find(|path| path.is_file())
 }
 
