@@ -2,8 +2,10 @@
 
 use std::time::{Duration, Instant};
 
+use tiercel_raft::ProposeError;
+
 use crate::agent::{Agent, Answer};
-use crate::bench::{Bench, run};
+use crate::bench::{Bench, run, wait_until};
 
 /// The leader lease. It is long, so that even on a busy machine the test can tell whether an
 /// election waited for nothing, for the lease, or for the election timeout.
@@ -84,5 +86,23 @@ fn members_in_three_regions_elect_leaders_with_the_default_timeouts() {
             .await
             .unwrap();
         assert_eq!(agent.send(1, &["shell"]).await, Answer::Ack(1));
+    });
+}
+
+/// The dispatcher repeats a failed proposal at once as long as its member leads. So a member whose
+/// Raft task has vanished must not count as the leader.
+#[test]
+fn member_without_its_raft_task_does_not_lead() {
+    run(async {
+        let mut bench = Bench::new(1);
+        let id = bench.ids()[0];
+        bench.start(id).await;
+        bench.settle().await;
+        let cluster = bench.node(id).cluster.clone();
+        wait_until("the member to lead", || cluster.leads().ok()).await;
+
+        bench.kill(id);
+        let error = wait_until("the member not to lead", || cluster.leads().err()).await;
+        assert!(matches!(error, ProposeError::Stopping), "{error}");
     });
 }

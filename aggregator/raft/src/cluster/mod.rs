@@ -344,7 +344,15 @@ impl Cluster {
             return Err(ProposeError::NotLeader { leader: None });
         }
 
-        let metrics = self.inner.raft.metrics().borrow().clone();
+        // If the task of openraft has panicked or was cancelled, its last metrics may still show a
+        // healthy leader. Each proposal would then fail at once, and be repeated without a pause.
+        let metrics = self.inner.raft.metrics();
+        let is_task_gone = metrics.has_changed().is_err();
+        if is_task_gone {
+            return Err(ProposeError::Stopping);
+        }
+
+        let metrics = metrics.borrow().clone();
         if let Err(fatal) = &metrics.running_state {
             tracing::debug!(%fatal, "rejected a proposal: openraft has stopped");
             return Err(ProposeError::Stopping);
