@@ -649,7 +649,7 @@ impl Bench {
             .collect()
     }
 
-    fn data(&self, id: NodeId) -> PathBuf {
+    pub(crate) fn data(&self, id: NodeId) -> PathBuf {
         self.folder.path().join(format!("node-{id}"))
     }
 

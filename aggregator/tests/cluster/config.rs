@@ -13,7 +13,13 @@ use crate::bench::{Bench, run, wait_until};
 /// Writes the configuration file of a node. It sends all alerts to a file named `receiver`.
 fn write(bench: &Bench, node: u64, receiver: &str) {
     let folder = bench.config_file(node).parent().unwrap().join(receiver);
-    std::fs::write(bench.config_file(node), config(receiver, &folder)).unwrap();
+    // With the default, the node would write its copies into the data of an installed aggregator.
+    let data_dir = format!("data_dir: {}\n", bench.data(node).display());
+    std::fs::write(
+        bench.config_file(node),
+        config(receiver, &folder) + &data_dir,
+    )
+    .unwrap();
 }
 
 fn config(receiver: &str, path: &Path) -> String {
@@ -54,6 +60,15 @@ async fn started(receiver: &str) -> (Bench, u64, u64) {
     }
     let leader = bench.settle().await;
     assert_eq!(agreed(&bench, &bench.ids(), receiver).await, 1);
+
+    // The first file that a member reports never replaces the current version. So an edit counts
+    // only after the member has reported the file with which it started.
+    for id in bench.ids() {
+        let cluster = &bench.node(id).cluster;
+        let reported_file = || cluster.read(|state| state.config().file_of(id));
+        wait_until("the member to report its file", reported_file).await;
+    }
+
     let follower = bench.ids().into_iter().find(|id| *id != leader).unwrap();
     (bench, leader, follower)
 }
