@@ -1,5 +1,7 @@
 //! Schemathesis sends valid and invalid requests to every route of the OpenAPI document.
 
+#![expect(clippy::unwrap_used, reason = "tests panic on errors")]
+
 use std::process::Command;
 
 use serde_json::json;
@@ -9,16 +11,23 @@ use tiercel_tls::Role;
 /// Options of Schemathesis. `/api/v1/stream` is excluded, because its response never ends.
 /// `TIERCEL_SCHEMATHESIS` adds options, such as `--max-examples 500 --seed 7`.
 const OPTIONS: &str = "--checks not_a_server_error,status_code_conformance,content_type_conformance,response_schema_conformance \
-    --phases fuzzing --max-examples 10 --seed 1 --suppress-health-check all --request-timeout 60 --no-shrink \
+    --phases fuzzing --seed 1 --suppress-health-check all --request-timeout 60 --no-shrink \
     --warnings off --exclude-path /api/v1/stream";
 
 #[test]
 fn responses_match_the_document_and_are_no_server_errors() {
+    check_each_route(3);
+}
+
+#[test]
+fn responses_to_further_requests_match_the_document() {
+    check_each_route(10);
+}
+
+/// Sends at most this many generated requests to each route.
+fn check_each_route(requests_max: u32) {
     let Some(schemathesis) = tool("schemathesis") else {
-        return skip(
-            "responses_match_the_document_and_are_no_server_errors",
-            "run `make setup`",
-        );
+        return skip("the test of the OpenAPI document", "run `make setup`");
     };
     let scratch = Scratch::new("openapi").unwrap();
     let pki = Pki::create(&scratch.join("pki")).unwrap();
@@ -56,6 +65,7 @@ fn responses_match_the_document_and_are_no_server_errors() {
     let more = std::env::var("TIERCEL_SCHEMATHESIS").unwrap_or_default();
     command
         .args(OPTIONS.split_whitespace())
+        .args(["--max-examples", &requests_max.to_string()])
         .args(more.split_whitespace());
     assert!(
         command
