@@ -30,7 +30,7 @@ use nix::sys::time::TimeValLike as _;
 use tiercel_tests::harness::{
     Agent, AgentSetup, EventCounts, Scope, Scratch, StaticProgram, binary, connect_loop,
     default_rules, exec_loop, idle_processes, missing_kernel_support, official_rules, open_loop,
-    peak_resident_mib, processor_ns, resident_mib, skip, wait_for,
+    peak_resident_mib, processor_ns, resident_mib, skip, watch_for,
 };
 
 /// Default number of rounds; `TIERCEL_BENCH_ROUNDS` overrides it.
@@ -289,7 +289,7 @@ impl Bench {
             .take()
             .context("the load has no input")?
             .write_all(b"!")?;
-        let status = wait_for(load.name, LOOP_LIMIT, || program.try_wait().transpose())??;
+        let status = watch_for(load.name, LOOP_LIMIT, || program.try_wait().transpose())??;
         anyhow::ensure!(status.success(), "{}: {status}", load.name);
         Ok(())
     }
@@ -348,7 +348,7 @@ impl Bench {
             .read_exact(&mut [0])?;
         let result = EventCounts::settled(agent).and_then(|_| resident_mib(agent.daemon().pid()));
         drop(program.stdin.take());
-        wait_for("the idle processes to exit", LOOP_LIMIT, || {
+        watch_for("the idle processes to exit", LOOP_LIMIT, || {
             program.try_wait().transpose()
         })??;
         result

@@ -22,7 +22,7 @@ use nix::unistd::Pid;
 use serde_json::Value;
 use tiercel_tests::harness::{
     Agent, AgentSetup, Cluster, ClusterSetup, Pki, Scope, Scratch, WebhookReceiver, metric_sum,
-    missing_kernel_support, skip, wait_for,
+    missing_kernel_support, skip, wait_for, watch_for,
 };
 use tiercel_tls::Role;
 
@@ -190,7 +190,7 @@ fn accepted(cluster: &Cluster) -> u64 {
 }
 
 fn wait_for_accepted(cluster: &Cluster, count: u64) {
-    wait_for("alerts to be counted", SETTLE_LIMIT, || {
+    watch_for("alerts to be counted", SETTLE_LIMIT, || {
         (accepted(cluster) >= count).then_some(())
     })
     .unwrap();

@@ -16,7 +16,7 @@ use serde_json::Value;
 use tiercel_loadtest::storm::Counters;
 use tiercel_tests::harness::{
     Cluster, ClusterSetup, Daemon, Delivery, Pki, Scratch, WebhookReceiver, binary, wait_for,
-    wait_for_success,
+    wait_for_success, watch_for,
 };
 use tiercel_tls::{Role, TlsFiles};
 
@@ -134,7 +134,7 @@ fn acked(storm: &Daemon) -> u64 {
 }
 
 fn wait_for_acked(cluster: &Cluster, storm: &Daemon, count: u64) {
-    let reached = wait_for("acks", STORM_LIMIT, || {
+    let reached = watch_for("acks", STORM_LIMIT, || {
         (acked(storm) >= count).then_some(())
     });
     reached.unwrap_or_else(|error| {

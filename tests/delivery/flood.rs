@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use serde_json::{Value, json};
 use tiercel_tests::harness::{
     Agent, AgentSetup, Cluster, ClusterSetup, Daemon, Pki, Scope, Scratch, WebhookReceiver, get,
-    metric_sum, missing_kernel_support, skip, wait_for,
+    metric_sum, missing_kernel_support, skip, watch_for,
 };
 use tiercel_tls::Role;
 
@@ -74,7 +74,7 @@ fn critical_alerts_and_heartbeats_arrive_during_a_flood() {
             &format!("tiercel_agent_{name}_total"),
         )
     };
-    wait_for("the flood", LIMIT, || {
+    watch_for("the flood", LIMIT, || {
         (count("alerts") > 5_000).then_some(())
     })
     .unwrap();
@@ -89,7 +89,7 @@ fn critical_alerts_and_heartbeats_arrive_during_a_flood() {
     // with a new number, and waits until it reaches the webhook. The new digest is the one that
     // `/rules` contains now, but did not contain before.
     let mut delays = Vec::new();
-    let heartbeat = wait_for("the next heartbeat", LIMIT, || {
+    let heartbeat = watch_for("the next heartbeat", LIMIT, || {
         delays.push(delay_of_critical_alert(delays.len(), &receiver));
         std::thread::sleep(PAUSE);
         digest().filter(|digest| !old_rules.contains(digest) && rules().contains(digest))
@@ -153,7 +153,7 @@ fn delay_of_critical_alert(number: usize, receiver: &WebhookReceiver) -> Duratio
             .iter()
             .any(|delivery| delivery.body.to_string().contains(&argument))
     };
-    wait_for(&argument, LIMIT, || {
+    watch_for(&argument, LIMIT, || {
         is_notified().then(|| started.elapsed())
     })
     .unwrap()

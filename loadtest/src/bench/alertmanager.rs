@@ -10,7 +10,7 @@ use futures::future::join_all;
 use prost::bytes::Bytes;
 use serde_json::{Map, Value, json};
 use tiercel_alert::{Alert, FieldValue};
-use tiercel_tests::harness::{Daemon, Host, Pki, free_address, get, run_bounded, wait_for};
+use tiercel_tests::harness::{Daemon, Host, Pki, free_address, get, run_bounded, watch_for};
 use tiercel_tls::{ClientTls, Credentials, Role};
 
 use super::accept::LOADS;
@@ -208,7 +208,7 @@ impl Alertmanagers {
             )?;
             // Wait for each node before starting the next, so that node 0 joins first. The first
             // node is the one that sends the notifications.
-            wait_for("an Alertmanager", SETTLE_LIMIT, || {
+            watch_for("an Alertmanager", SETTLE_LIMIT, || {
                 get(web, "/-/ready").ok()
             })
             .with_context(|| daemon.log_tail())?;
@@ -225,7 +225,7 @@ impl Alertmanagers {
                 .all(|(_, web)| has_settled(*web, hosts.len()))
                 .then_some(())
         };
-        wait_for(
+        watch_for(
             "all Alertmanagers to find each other",
             SETTLE_LIMIT,
             have_settled,

@@ -12,7 +12,7 @@ use anyhow::Context;
 use serde_json::{Value, json};
 use tiercel_tests::harness::{
     Cluster, ClusterSetup, Host, Kafka, Pki, Postgresql, WebhookReceiver, metric_sum, resident_mib,
-    wait_for,
+    watch_for,
 };
 
 use super::archive_servers::ArchiveServers;
@@ -75,7 +75,7 @@ pub(super) fn measure(
 
     // `restarted` is the former leader, which was killed during the outage. A timeout is ignored,
     // because the results show how many alerts are missing.
-    wait_for("all alerts in the archives", 3 * TIME_LIMIT, || {
+    watch_for("all alerts in the archives", 3 * TIME_LIMIT, || {
         let metrics = cluster.metrics(observed.restarted).ok()?;
         let lag = metric_sum(&metrics, "tiercel_aggregator_archive_lag_alerts");
         (lag == 0).then_some(())
@@ -115,7 +115,7 @@ fn run_outage(
     load: &Load,
     outage: Duration,
 ) -> anyhow::Result<Outage> {
-    wait_for("the first archived alert", TIME_LIMIT, || {
+    watch_for("the first archived alert", TIME_LIMIT, || {
         servers.kafka.messages().ok().filter(|count| *count > 0)
     })?;
 
@@ -230,11 +230,11 @@ fn count_rows(database: &Postgresql, table: &str) -> Option<f64> {
 /// Waits until `stored` has reached `alerts`, and returns the alerts per second since the first
 /// alerts arrived.
 fn fill_rate(alerts: f64, stored: impl Fn() -> Option<f64>) -> anyhow::Result<f64> {
-    let first = wait_for("the first alerts", TIME_LIMIT, || {
+    let first = watch_for("the first alerts", TIME_LIMIT, || {
         stored().filter(|stored| *stored > 0.0)
     })?;
     let started_at = Instant::now();
-    wait_for("all alerts", TIME_LIMIT, || {
+    watch_for("all alerts", TIME_LIMIT, || {
         stored().filter(|stored| *stored >= alerts)
     })?;
     Ok((alerts - first) / started_at.elapsed().as_secs_f64())

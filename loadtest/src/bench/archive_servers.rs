@@ -9,7 +9,7 @@ use std::time::Duration;
 use anyhow::Context as _;
 use serde_json::{Value, json};
 use tiercel_tests::harness::{
-    Daemon, Kafka, Postgresql, free_address, get, run_bounded, tool, wait_for,
+    Daemon, Kafka, Postgresql, free_address, get, run_bounded, tool, watch_for,
 };
 
 /// Time limit of the start of a server, and of reading all its alerts.
@@ -121,7 +121,7 @@ impl<'a> ArchiveServers<'a> {
         };
 
         // OpenSearch counts new documents only after a refresh.
-        wait_for("a refresh", TIME_LIMIT, || {
+        watch_for("a refresh", TIME_LIMIT, || {
             get(self.opensearch.address, "/_refresh").ok()
         })?;
         let found: Value =
@@ -211,7 +211,7 @@ impl HttpServer {
                 .ok()
                 .filter(|(status, _)| *status == 200)
         };
-        wait_for(name, TIME_LIMIT, is_ready).with_context(|| daemon.log_tail())?;
+        watch_for(name, TIME_LIMIT, is_ready).with_context(|| daemon.log_tail())?;
         Ok(Some(Self { address, daemon }))
     }
 

@@ -8,7 +8,7 @@ use anyhow::Context as _;
 use serde_json::json;
 use tiercel_tests::harness::{
     Cluster, ClusterSetup, Host, Pki, WebhookReceiver, metric_sum, peak_resident_mib, processor_ns,
-    resident_mib, wait_for,
+    resident_mib, watch_for,
 };
 
 use super::arguments::{BenchArguments, Part};
@@ -205,7 +205,7 @@ impl<'a> Stage<'a> {
         let taken =
             load::start_from(senders, "flood", &self.cluster, &self.pki, amount)?.finish()?;
         sleep(CALM);
-        wait_for("the history to be written", TIME_LIMIT, || {
+        watch_for("the history to be written", TIME_LIMIT, || {
             (self.highest(HISTORY_QUEUED).ok()? == 0).then_some(())
         })?;
 
@@ -350,7 +350,7 @@ impl<'a> Stage<'a> {
             let page = self.cluster.metrics(0).ok()?;
             (metric_sum(&page, "tiercel_aggregator_ingest_streams") >= agents).then_some(())
         };
-        wait_for("all agents to be connected", TIME_LIMIT, connected)?;
+        watch_for("all agents to be connected", TIME_LIMIT, connected)?;
 
         let what = format!("memory with {agents} connected agents, {before:.0} MiB before");
         self.report.result(
@@ -484,8 +484,12 @@ impl<'a> Stage<'a> {
     }
 
     pub(super) fn wait_ready(&self) -> anyhow::Result<()> {
-        self.positions()
-            .try_for_each(|position| self.cluster.wait_until_ready(position, TIME_LIMIT))
+        for position in self.positions() {
+            let readiness = || self.cluster.get(position, "/readyz").ok();
+            watch_for("a member to be ready", TIME_LIMIT, readiness)
+                .with_context(|| self.cluster.node(position).daemon().log_tail())?;
+        }
+        Ok(())
     }
 
     fn positions(&self) -> std::ops::Range<usize> {

@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 use anyhow::Context;
 use serde_json::{Value, json};
 use tiercel_tests::harness::{
-    Cluster, ClusterSetup, Delivery, Network, Pki, WebhookReceiver, wait_for,
+    Cluster, ClusterSetup, Delivery, Network, Pki, WebhookReceiver, watch_for,
 };
 
 use super::alertmanager::{self, Alertmanagers, Grouping, alert};
@@ -155,7 +155,7 @@ fn run_tiercel(directory: &Path, fault: Fault) -> anyhow::Result<Notifications> 
             && counters["notifications"]["pending"] == 0;
         is_over.then_some(())
     };
-    wait_for("all notifications", TIME_LIMIT, all_delivered)?;
+    watch_for("all notifications", TIME_LIMIT, all_delivered)?;
 
     // Lost and duplicate notifications are counted by the alert ID in each body.
     Ok(Notifications::new(&receiver.deliveries(), |body| {

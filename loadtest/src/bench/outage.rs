@@ -3,7 +3,9 @@
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use tiercel_tests::harness::{Cluster, ClusterSetup, Pki, WebhookReceiver, free_address, wait_for};
+use tiercel_tests::harness::{
+    Cluster, ClusterSetup, Pki, WebhookReceiver, free_address, watch_for,
+};
 
 use super::load::{self, Amount};
 use super::report::{Goal, Report};
@@ -36,13 +38,13 @@ pub(super) fn measure(directory: &Path, report: &Report<'_>) -> anyhow::Result<(
 
     let receiver = WebhookReceiver::start_at(address)?;
     let back_at = Instant::now();
-    wait_for("the first notification", TIME_LIMIT, || {
+    watch_for("the first notification", TIME_LIMIT, || {
         (receiver.deliveries_len() > 0).then_some(())
     })?;
     let first_at = Instant::now();
     let pending = usize::try_from(PENDING)?;
     // On a slow machine, not all notifications arrive in time. The rate counts those that do.
-    wait_for("all notifications", TIME_LIMIT, || {
+    watch_for("all notifications", TIME_LIMIT, || {
         (receiver.deliveries_len() >= pending).then_some(())
     })
     .ok();

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use anyhow::Context;
 use serde_json::json;
-use tiercel_tests::harness::{Cluster, ClusterSetup, Host, Pki, WebhookReceiver, wait_for};
+use tiercel_tests::harness::{Cluster, ClusterSetup, Host, Pki, WebhookReceiver, watch_for};
 
 use super::load::{self, Amount, Content, Senders};
 use super::report::{Goal, Report};
@@ -70,7 +70,7 @@ pub(super) fn measure(directory: &Path, rate: u64, report: &Report<'_>) -> anyho
     anyhow::ensure!(acked == alerts, "{acked} of {alerts} alerts were acked");
 
     // A timeout is ignored, because the results show how many notifications are missing.
-    wait_for("all notifications", TIME_LIMIT, || {
+    watch_for("all notifications", TIME_LIMIT, || {
         let arrived: usize = webhooks.iter().map(WebhookReceiver::deliveries_len).sum();
         (arrived as u64 >= alerts).then_some(())
     })

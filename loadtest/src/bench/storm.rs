@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use serde_json::json;
 use tiercel_tests::harness::{
-    Cluster, ClusterSetup, Host, Pki, WebhookReceiver, metric_sum, wait_for,
+    Cluster, ClusterSetup, Host, Pki, WebhookReceiver, metric_sum, watch_for,
 };
 
 use super::load::{self, Amount, Content, Senders};
@@ -73,14 +73,14 @@ pub(super) fn measure(directory: &Path, alerts: u64, report: &Report<'_>) -> any
         );
         (accepted >= alerts / 2).then_some(())
     };
-    wait_for("half of the storm", TIME_LIMIT, is_half_accepted)?;
+    watch_for("half of the storm", TIME_LIMIT, is_half_accepted)?;
     let latency = time_critical_alert(&cluster, &pager)?;
     let acked = load.finish()?.acked;
     anyhow::ensure!(acked == alerts, "{acked} of {alerts} alerts were acked");
 
     // `storm_counts` has the number of alerts in each notification about the storm. A timeout is
     // ignored, because the results show how many alerts are missing.
-    wait_for("notifications about all alerts", TIME_LIMIT, || {
+    watch_for("notifications about all alerts", TIME_LIMIT, || {
         (storm_counts(&pager).iter().sum::<u64>() >= alerts).then_some(())
     })
     .ok();
@@ -123,7 +123,7 @@ fn time_critical_alert(cluster: &Cluster, pager: &WebhookReceiver) -> anyhow::Re
         "the critical alert was rejected"
     );
 
-    wait_for("the critical alert", TIME_LIMIT, || {
+    watch_for("the critical alert", TIME_LIMIT, || {
         let deliveries = pager.deliveries();
         let has_arrived = deliveries
             .iter()

@@ -13,7 +13,7 @@ use rand::rngs::StdRng;
 use serde_json::{Value, json};
 use tiercel_proto::{AlertId, SpoolId};
 use tiercel_tests::harness::{
-    Api, Cluster, ClusterSetup, Host, Network, Pki, SkewedClock, SmallDisk, wait_for,
+    Api, Cluster, ClusterSetup, Host, Network, Pki, SkewedClock, SmallDisk, wait_for, watch_for,
 };
 use tiercel_tls::Role;
 
@@ -324,7 +324,7 @@ fn run_episode(
 
     let cluster = nemesis.cluster;
     let have_recovered = || (0..cluster.len()).all(|member| is_serving(cluster, member));
-    wait_for("all members to respond", RECOVERY_LIMIT, || {
+    watch_for("all members to respond", RECOVERY_LIMIT, || {
         have_recovered().then_some(())
     })
     .with_context(|| format!("failed to recover: {}", episode.fault))?;

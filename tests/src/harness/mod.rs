@@ -46,7 +46,7 @@ pub use scratch::Scratch;
 pub use servers::kafka::Kafka;
 pub use servers::postgresql::Postgresql;
 pub use tiercel_ports::free_address;
-pub use wait::{run_bounded, wait_for, wait_for_success};
+pub use wait::{run_bounded, wait_for, wait_for_success, watch_for};
 pub use webhook_receiver::{Delivery, WebhookReceiver};
 pub use workloads::static_program::StaticProgram;
 pub use workloads::syscall_loops::{connect_loop, exec_loop, idle_processes, open_loop};

@@ -6,21 +6,45 @@ use std::time::{Duration, Instant};
 
 use anyhow::Context;
 
-/// The pause after an attempt is this many times as long as the attempt. Many conditions start a
-/// program or open a TLS connection, and without such a pause they would keep a core busy.
-const PAUSE_FACTOR: u32 = 4;
-
+/// The shortest and the longest pause between two attempts.
 const PAUSE_MIN: Duration = Duration::from_millis(20);
 const PAUSE_MAX: Duration = Duration::from_millis(500);
 
-/// Polls a condition until it returns a value. `TIERCEL_TEST_SLOWDOWN` multiplies the limit, for
-/// emulated machines.
+/// Within those limits, a pause is this many times as long as the attempt before it. Many conditions
+/// start a program or open a TLS connection, and would otherwise keep a core busy.
+const PAUSE_FACTOR: u32 = 4;
+
+/// Polls a condition until it returns a value. An expensive condition is polled less often, so the
+/// value may be up to half a second late. `TIERCEL_TEST_SLOWDOWN` multiplies the limit, for emulated
+/// machines.
 ///
 /// # Errors
 /// Fails after `limit`; the message names the condition.
 pub fn wait_for<T>(
     what: &str,
     limit: Duration,
+    condition: impl FnMut() -> Option<T>,
+) -> anyhow::Result<T> {
+    poll(what, limit, PAUSE_MAX, condition)
+}
+
+/// Like [`wait_for`], but always with the shortest pause. It is for callers that measure the time,
+/// or that must act at the moment at which the condition holds.
+///
+/// # Errors
+/// Fails after `limit`; the message names the condition.
+pub fn watch_for<T>(
+    what: &str,
+    limit: Duration,
+    condition: impl FnMut() -> Option<T>,
+) -> anyhow::Result<T> {
+    poll(what, limit, PAUSE_MIN, condition)
+}
+
+fn poll<T>(
+    what: &str,
+    limit: Duration,
+    pause_max: Duration,
     mut condition: impl FnMut() -> Option<T>,
 ) -> anyhow::Result<T> {
     let slowdown = std::env::var("TIERCEL_TEST_SLOWDOWN")
@@ -39,7 +63,7 @@ pub fn wait_for<T>(
         }
         anyhow::ensure!(!is_last, "timeout after {limit:?} waiting for {what}");
 
-        sleep((began_at.elapsed() * PAUSE_FACTOR).clamp(PAUSE_MIN, PAUSE_MAX));
+        sleep((began_at.elapsed() * PAUSE_FACTOR).clamp(PAUSE_MIN, pause_max));
     }
 }
 
