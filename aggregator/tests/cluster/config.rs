@@ -13,7 +13,9 @@ use crate::bench::{Bench, run, wait_until};
 /// Writes the configuration file of a node. It sends all alerts to a file named `receiver`.
 fn write(bench: &Bench, node: u64, receiver: &str) {
     let folder = bench.config_file(node).parent().unwrap().join(receiver);
-    // With the default, the node would write its copies into the data of an installed aggregator.
+
+    // A node keeps copies of its configuration in `data_dir`. The default is the directory of an
+    // installed aggregator, whose copies the test would overwrite.
     let data_dir = format!("data_dir: {}\n", bench.data(node).display());
     std::fs::write(
         bench.config_file(node),
