@@ -1,19 +1,17 @@
 //! Certificate and key files. Keys are readable by their owner only.
 
-use std::fs::{self, DirBuilder, File, OpenOptions, Permissions};
+use std::fs::{self, File, OpenOptions, Permissions};
 use std::io::{self, Write};
-use std::os::unix::fs::{
-    DirBuilderExt, MetadataExt as _, OpenOptionsExt, PermissionsExt as _, chown,
-};
+use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt, PermissionsExt as _, fchown};
 use std::path::{Path, PathBuf};
 
+use tiercel_disk::{AtomicFile, Durability, TEMPORARY_EXTENSION, create_private_directory};
 use tiercel_tls::Role;
 
 use crate::error::CertsError;
 
 pub(crate) const KEY_MODE: u32 = 0o600;
 pub(crate) const CERTIFICATE_MODE: u32 = 0o644;
-const DIRECTORY_MODE: u32 = 0o700;
 
 /// Paths of a certificate and its key.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -55,11 +53,7 @@ pub(crate) fn create(
     }
 
     let dir = files.key.parent().unwrap_or(Path::new("."));
-    DirBuilder::new()
-        .recursive(true)
-        .mode(DIRECTORY_MODE)
-        .create(dir)
-        .map_err(|source| write_error(dir, source))?;
+    create_private_directory(dir).map_err(|source| write_error(dir, source))?;
 
     create_file(&files.key, key_pem, KEY_MODE)?;
     create_file(&files.certificate, certificate_pem, CERTIFICATE_MODE).inspect_err(|_| {
@@ -152,36 +146,30 @@ fn resolve(path: &Path) -> Result<PathBuf, CertsError> {
     }
 }
 
-/// Replaces a file atomically. `mode` is used only if the file does not exist yet.
-fn replace_file(path: &Path, text: &str, mode: u32) -> Result<(), CertsError> {
-    let fresh = path.with_added_extension("new");
-    // A power failure may have left this file behind.
-    drop(fs::remove_file(&fresh));
-    create_file(&fresh, text, KEY_MODE)?;
+/// Replaces a file atomically, keeping its owner and mode. Otherwise a renewal by root would leave
+/// a service unable to read its own key.
+fn replace_file(path: &Path, text: &str, default_mode: u32) -> Result<(), CertsError> {
+    let mut file = AtomicFile::create(path, Durability::Synced)
+        .map_err(|source| write_error(&path.with_added_extension(TEMPORARY_EXTENSION), source))?;
 
-    move_into_place(&fresh, path, mode)
-        .inspect_err(|_| drop(fs::remove_file(&fresh)))
-        .map_err(|source| write_error(path, source))
+    let write = || {
+        file.write_all(text.as_bytes())?;
+        inherit_access(file.as_file(), path, default_mode)?;
+        file.commit()
+    };
+    write().map_err(|source| write_error(path, source))
 }
 
-/// Renames `fresh` to `path`, with the owner and mode of the file that it replaces. Otherwise a
-/// renewal by root would leave a service unable to read its own key.
-fn move_into_place(fresh: &Path, path: &Path, default_mode: u32) -> io::Result<()> {
-    let old = fs::metadata(path).ok();
-    let new = fs::metadata(fresh)?;
-    if let Some(old) = &old
-        && (old.uid(), old.gid()) != (new.uid(), new.gid())
-    {
-        chown(fresh, Some(old.uid()), Some(old.gid()))?;
-    }
-    let permissions = old.map_or_else(
-        || Permissions::from_mode(default_mode),
-        |old| old.permissions(),
-    );
-    fs::set_permissions(fresh, permissions)?;
+fn inherit_access(file: &File, from: &Path, default_mode: u32) -> io::Result<()> {
+    let Ok(old) = fs::metadata(from) else {
+        return file.set_permissions(Permissions::from_mode(default_mode));
+    };
 
-    fs::rename(fresh, path)?;
-    File::open(path.parent().unwrap_or(path))?.sync_all()
+    let new = file.metadata()?;
+    if (old.uid(), old.gid()) != (new.uid(), new.gid()) {
+        fchown(file, Some(old.uid()), Some(old.gid()))?;
+    }
+    file.set_permissions(old.permissions())
 }
 
 fn write_error(path: &Path, source: io::Error) -> CertsError {

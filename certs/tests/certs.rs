@@ -478,7 +478,7 @@ fn pair_is_replaced_as_a_unit_with_any_form_of_path() {
 
     // A directory in the place of a temporary file makes the write of the key or of the certificate
     // fail. Both files must then stay as they were.
-    for obstacle in ["aggregator-one.key.new", "aggregator-one.pem.new"] {
+    for obstacle in ["aggregator-one.key.partial", "aggregator-one.pem.partial"] {
         let before = read();
         fs::create_dir(here.join(obstacle)).unwrap();
         check(here, "renew aggregator-one.pem --dir .", FAILURE, obstacle);

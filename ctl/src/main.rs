@@ -13,7 +13,6 @@ mod client;
 mod commands;
 mod import;
 mod output;
-mod private_file;
 mod table;
 
 use std::process::ExitCode;

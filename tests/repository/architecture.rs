@@ -295,11 +295,14 @@ const DEPENDENCIES: &[(&str, &str)] = &[
     ("proto", "alert"),
     ("proto/rest", ""),
     ("detection", "alert config"),
-    ("certs", "alert cli http-client proto tls"),
-    ("ctl", "alert cli config http-client oci proto rest tls"),
+    ("certs", "alert cli disk http-client proto tls"),
+    (
+        "ctl",
+        "alert cli config disk http-client oci proto rest tls",
+    ),
     (
         "node-agent",
-        "alert certs cli config detection ebpf health http-client http-server oci proto read-buffer rest scap tls",
+        "alert certs cli config detection disk ebpf health http-client http-server oci proto read-buffer rest scap tls",
     ),
     ("node-agent/scap", "alert config detection read-buffer"),
     (
@@ -330,13 +333,16 @@ const DEPENDENCIES: &[(&str, &str)] = &[
         "aggregator",
         "aggregator-config alert api certs cli config detection disk health history http-client http-server notify proto raft rest state tls",
     ),
-    ("tests", "alert certs cli http-client ports proto skip tls"),
+    (
+        "tests",
+        "alert certs cli disk http-client ports proto skip tls",
+    ),
     ("tests/interpose", ""),
     ("tests/ports", ""),
     ("tests/skip", ""),
     (
         "loadtest",
-        "alert certs cli http-client ports proto skip tests tls",
+        "alert certs cli disk http-client ports proto skip tests tls",
     ),
 ];
 

@@ -9,8 +9,9 @@ use std::{fs, io};
 
 use anyhow::Context as _;
 use tiercel_config::ConfigWarning;
+use tiercel_disk::{Durability, write_atomically};
 
-use crate::{Config, SharedConfig, private_file, read_shared};
+use crate::{Config, SharedConfig, read_shared};
 
 const FILE_NAME: &str = "shared-in-use.yaml";
 
@@ -66,7 +67,7 @@ pub(crate) async fn keep_copy(config: Arc<SharedConfig>, data_dir: &Path) {
         if fs::read_to_string(&path).is_ok_and(|copy| copy == *text) {
             return Ok(());
         }
-        private_file::write(&path, text).inspect_err(|_| {
+        write_atomically(&path, text.as_bytes(), Durability::Synced).inspect_err(|_| {
             // A failure to remove the outdated copy is ignored, because there may be no such copy.
             // The error of the write is reported instead.
             drop(fs::remove_file(&path));
@@ -95,7 +96,7 @@ mod tests {
         assert!(fs::read_to_string(&copy).unwrap().contains("first"));
 
         // A directory in the place of the temporary file makes the next write fail.
-        fs::create_dir(copy.with_extension("partial")).unwrap();
+        fs::create_dir(copy.with_added_extension("partial")).unwrap();
         keep_copy(with_receiver("second"), data_dir.path()).await;
         assert!(!copy.exists());
     }

@@ -12,11 +12,12 @@ use std::sync::Arc;
 use anyhow::Context as _;
 use serde::Deserialize;
 use tiercel_config::{Document, environment};
+use tiercel_disk::{Durability, write_atomically};
 
 use crate::raw::{RawConfig, RawSharedConfig};
 use crate::{
-    Config, DEFAULT_DATA_DIR, SharedConfig, VARIABLE_PREFIX, has_shared_sections, private_file,
-    read_shared, validate,
+    Config, DEFAULT_DATA_DIR, SharedConfig, VARIABLE_PREFIX, has_shared_sections, read_shared,
+    validate,
 };
 
 const FILE_NAME: &str = "last-valid.yaml";
@@ -116,7 +117,8 @@ fn heading(path: &Path) -> String {
 pub(crate) fn keep(path: &Path, text: &str, data_dir: &Path) {
     let copy = data_dir.join(FILE_NAME);
 
-    if let Err(error) = private_file::write(&copy, &(heading(path) + text)) {
+    let content = heading(path) + text;
+    if let Err(error) = write_atomically(&copy, content.as_bytes(), Durability::Synced) {
         tracing::warn!(%error, file = %copy.display(), "failed to keep a copy of the configuration");
     }
 }

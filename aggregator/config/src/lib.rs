@@ -11,7 +11,6 @@
 
 mod in_use;
 mod last_valid;
-mod private_file;
 mod raw;
 mod secrets;
 mod shared;

@@ -4,17 +4,15 @@
 //! configuration has only its path, so the secret is in neither the Raft log nor a backup. A member
 //! that lacks the file copies it from another member.
 
-use std::fs::{self, DirBuilder, File};
+use std::fs;
 use std::io;
-use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use tiercel_disk::{Durability, create_private_directory, write_atomically};
 use tiercel_raft::Cluster;
 use tracing::{info, warn};
 use uuid::Uuid;
-
-use crate::private_file;
 
 /// A name is a UUID in hexadecimal digits.
 const NAME_CHARS: usize = 32;
@@ -128,15 +126,10 @@ impl SecretFiles {
 
     /// After a power failure, the file is either complete or missing.
     fn write(&self, name: &str, secret: &str) -> io::Result<PathBuf> {
-        let mut builder = DirBuilder::new();
-        builder
-            .recursive(true)
-            .mode(0o700)
-            .create(&self.directory)?;
+        create_private_directory(&self.directory)?;
 
         let path = self.directory.join(name);
-        private_file::write(&path, secret)?;
-        File::open(&self.directory)?.sync_all()?;
+        write_atomically(&path, secret.as_bytes(), Durability::Synced)?;
         Ok(path)
     }
 }
@@ -172,7 +165,10 @@ mod tests {
         let [used, unused, new] = ["a", "b", "c"].map(|secret| secrets.store(secret).unwrap());
         for path in [&used, &unused] {
             let long_ago = SystemTime::now() - 2 * UNUSED_KEPT;
-            File::open(path).unwrap().set_modified(long_ago).unwrap();
+            fs::File::open(path)
+                .unwrap()
+                .set_modified(long_ago)
+                .unwrap();
         }
 
         secrets.delete_unless(|name| used.ends_with(name));

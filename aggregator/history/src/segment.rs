@@ -11,7 +11,7 @@ use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Instant;
 
 use bytes::Bytes;
-use tiercel_disk::{DiskError, PacedFile};
+use tiercel_disk::{AtomicFile, DiskError, Durability, TEMPORARY_EXTENSION};
 use tiercel_proto::error::Chain;
 use tiercel_state::{ArchiveCursor, UnixMillis};
 
@@ -21,9 +21,6 @@ use crate::shares::Usage;
 use crate::{HistoryError, Retention, lock};
 
 const EXTENSION: &str = "alerts";
-
-/// Extension of a file that is being written.
-const PARTIAL: &str = "partial";
 
 /// Up to format 5, the history was a database with this name, beside the directory of segments.
 const OLD_DATABASE: &str = "history.redb";
@@ -322,25 +319,18 @@ impl Segments {
         path: &Path,
         parts: impl IntoIterator<Item = &'a [u8]>,
     ) -> Result<(), HistoryError> {
-        let partial = path.with_extension(PARTIAL);
         let write = || {
             // Somebody may have deleted the directory.
             fs::create_dir_all(&self.directory)?;
-            let mut file = PacedFile::create(&partial)?;
+            let mut file = AtomicFile::create(path, Durability::Synced)?;
             for part in parts {
                 file.write_all(part)?;
                 *lock(&self.progress_at) = Instant::now();
             }
-            file.sync_all()?;
-            fs::rename(&partial, path)?;
-            File::open(&self.directory)?.sync_all()
+            file.commit()
         };
 
-        write().map_err(|error| {
-            // The removal only frees disk space, so its own error is not reported.
-            drop(fs::remove_file(&partial));
-            HistoryError::file(&self.directory, error)
-        })
+        write().map_err(|error| HistoryError::file(&self.directory, error))
     }
 
     /// Changes the time of arrival to `now` for each alert that arrived later than `now`, and keeps
@@ -406,7 +396,7 @@ fn scan_directory(directory: &Path) -> Result<Vec<Arc<Segment>>, HistoryError> {
                 found.push(scan(&path).map_err(|error| HistoryError::file(&path, error))?)
             }
             // The error is ignored, because a backup may be read-only.
-            Some(PARTIAL) => drop(fs::remove_file(&path)),
+            Some(TEMPORARY_EXTENSION) => drop(fs::remove_file(&path)),
             Some(_) | None => {}
         }
     }

@@ -1,10 +1,10 @@
 //! The backup directory. A backup is a file with the state, and optionally a directory with the alerts.
 //! A completed backup is never changed. Other files in the directory are ignored.
 
-use std::fs::{self, DirBuilder, File, OpenOptions};
+use std::fs::{self, DirBuilder};
 use std::io::{self, Write as _};
 use std::ops::RangeInclusive;
-use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
+use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -12,7 +12,9 @@ use anyhow::Context as _;
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
 use tiercel_aggregator_config::BackupRetention;
-use tiercel_disk::DiskError;
+use tiercel_disk::{
+    AtomicFile, DiskError, Durability, rename_durably, sync_directory, write_atomically,
+};
 use tiercel_history::{ACTIVITY_DIRECTORY, Contents, History};
 use tiercel_state::UnixMillis;
 use uuid::Uuid;
@@ -27,29 +29,21 @@ const PARTIAL_HISTORY: &str = "history.partial";
 /// The file in a directory of alerts that has the ID of their cluster.
 const CLUSTER_FILE: &str = "cluster";
 
-/// Only the owner may read a backup: its alerts contain user names, file names and command lines.
-const FILE_MODE: u32 = 0o600;
-
 /// Writes a backup. The file gets its final name only after it was read back and verified, so every
 /// file with this name is complete.
 pub(super) fn write(folder: &Path, at: UnixMillis, backup: &[u8]) -> anyhow::Result<PathBuf> {
     fs::create_dir_all(folder).with_context(|| format!("failed to create {}", folder.display()))?;
     let path = folder.join(name(at)?);
-    let partial = path.with_added_extension("partial");
+    let failed = |error: io::Error| {
+        anyhow::Error::new(DiskError::from(error))
+            .context(format!("failed to write {}", path.display()))
+    };
 
-    let written = write_durably(&partial, backup)
-        .map_err(DiskError::from)
-        .with_context(|| format!("failed to write {}", partial.display()))
-        .and_then(|()| tiercel_raft::verify_backup(&partial).context("failed to verify backup"))
-        .and_then(|_| {
-            fs::rename(&partial, &path)
-                .with_context(|| format!("failed to rename partial file to {}", path.display()))
-        });
-    if written.is_err() {
-        // The removal only frees disk space, so its own error is not reported.
-        drop(fs::remove_file(&partial));
-    }
-    written.map(|()| path)
+    let mut file = AtomicFile::create(&path, Durability::Synced).map_err(failed)?;
+    file.write_all(backup).map_err(failed)?;
+    tiercel_raft::verify_backup(file.temporary_path()).context("failed to verify backup")?;
+    file.commit().map_err(failed)?;
+    Ok(path)
 }
 
 /// Returns the directory with the alerts of a backup file.
@@ -71,7 +65,13 @@ pub(super) fn write_history(
     drop(fs::remove_dir_all(&partial));
     fs::create_dir_all(folder)
         .and_then(|()| DirBuilder::new().mode(0o700).create(&partial))
-        .and_then(|()| write_durably(&partial.join(CLUSTER_FILE), cluster.as_bytes()))
+        .and_then(|()| {
+            write_atomically(
+                &partial.join(CLUSTER_FILE),
+                cluster.as_bytes(),
+                Durability::Synced,
+            )
+        })
         .with_context(|| format!("failed to create {}", partial.display()))?;
 
     // Without hard links, as on some network file systems, all alerts are copied.
@@ -83,9 +83,8 @@ pub(super) fn write_history(
 
     let contents = history.back_up(&partial, progress)?;
     let directory = history_of(&folder.join(name(at)?));
-    File::open(&partial)
-        .and_then(|partial| partial.sync_all())
-        .and_then(|()| fs::rename(&partial, &directory))
+    sync_directory(&partial)
+        .and_then(|()| rename_durably(&partial, &directory))
         .with_context(|| format!("failed to create {}", directory.display()))?;
     Ok(contents)
 }
@@ -119,18 +118,6 @@ pub(super) fn discard_history(folder: &Path, at: UnixMillis) {
     if let Ok(name) = name(at) {
         drop(fs::remove_dir_all(history_of(&folder.join(name))));
     }
-}
-
-fn write_durably(path: &Path, bytes: &[u8]) -> io::Result<()> {
-    let mut file = OpenOptions::new()
-        .create(true)
-        .truncate(true)
-        .write(true)
-        .mode(FILE_MODE)
-        .open(path)?;
-    file.write_all(bytes)?;
-    file.sync_all()?;
-    File::open(path.parent().unwrap_or(Path::new(".")))?.sync_all()
 }
 
 /// Returns the time of the newest backup in the directory. Backups from after `now` are from a wrong

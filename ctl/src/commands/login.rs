@@ -1,18 +1,16 @@
 //! `login` and `logout`. The session is stored in a file that only the user can read.
 
 use std::fs;
-use std::io::Write as _;
-use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, bail, ensure};
 use clap::Args;
+use tiercel_disk::{Durability, create_private_directory, write_atomically};
 use tiercel_rest::{AuthorKind, Empty, Login, Secret, Session};
 
 use super::users::read_password;
 use crate::client::{Client, Connection, session_file};
 use crate::output::message;
-use crate::private_file;
 
 const SESSION: &str = "/api/v1/session";
 
@@ -92,13 +90,7 @@ pub(crate) async fn log_out(client: &Client, connection: &Connection) -> anyhow:
 
 fn write(path: &Path, session: &str) -> std::io::Result<()> {
     if let Some(folder) = path.parent() {
-        fs::DirBuilder::new()
-            .recursive(true)
-            .mode(0o700)
-            .create(folder)?;
+        create_private_directory(folder)?;
     }
-
-    let new = path.with_extension("new");
-    private_file::create(&new)?.write_all(session.as_bytes())?;
-    fs::rename(new, path)
+    write_atomically(path, session.as_bytes(), Durability::Synced)
 }

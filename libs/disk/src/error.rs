@@ -25,7 +25,7 @@ pub enum DiskError {
     Io(io::Error),
     /// The database library reported another error.
     #[error("{0}")]
-    Database(Box<redb::Error>),
+    Database(Box<dyn std::error::Error + Send + Sync>),
 }
 
 impl From<io::Error> for DiskError {
@@ -43,6 +43,7 @@ impl From<io::Error> for DiskError {
     }
 }
 
+#[cfg(feature = "database")]
 impl From<redb::Error> for DiskError {
     fn from(error: redb::Error) -> Self {
         if let redb::Error::Io(error) = error {

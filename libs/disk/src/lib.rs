@@ -1,10 +1,14 @@
-//! What the Raft log and the history share, because they write to the same disk.
+//! Crash-safe file operations, and disk errors that tell the operator what to do.
 //!
-//! [`DiskError`] turns errors of the system and of the database into advice for the operator.
-//! [`PacedFile`] writes a large file without delaying the fsyncs of the log.
+//! Use [`write_atomically`] to replace a file, or [`AtomicFile`] to stream the new content or check
+//! it first.
 
+mod atomic_file;
+mod directory;
 mod error;
-mod paced_file;
 
+pub use atomic_file::{
+    AtomicFile, Durability, PRIVATE_FILE_MODE, TEMPORARY_EXTENSION, write_atomically,
+};
+pub use directory::{create_private_directory, rename_durably, sync_directory};
 pub use error::DiskError;
-pub use paced_file::PacedFile;

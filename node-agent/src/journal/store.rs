@@ -17,6 +17,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant, SystemTime};
 
 use prost::Message as _;
+use tiercel_disk::{Durability, PRIVATE_FILE_MODE, write_atomically};
 
 use tiercel_health::LOSS_SHOWN;
 use tiercel_proto::Sequence;
@@ -29,7 +30,6 @@ use super::shares::Shares;
 use crate::clock::now;
 use crate::config::JournalConfig;
 use crate::health::components;
-use crate::uplink::spool::atomic_file::{self, Durability, FILE_MODE};
 use crate::uplink::spool::record::{self, Parsed};
 
 /// A block ends with the first entry that reaches this size.
@@ -408,7 +408,7 @@ impl Store {
             options
                 .append(true)
                 .create(true)
-                .mode(FILE_MODE)
+                .mode(PRIVATE_FILE_MODE)
                 .open(&path)
         };
         let mut file = open().or_else(|_| {
@@ -462,7 +462,7 @@ impl Store {
         let number = self.reader.sealed()?.last().map_or(0, |last| last.number);
         let name = format!("{:010}-{}.{SEALED_EXTENSION}", number + 1, stream.name());
         let sealed = self.reader.directory.join(name);
-        atomic_file::replace(&sealed, &writer.finish()?, Durability::Synced)?;
+        write_atomically(&sealed, &writer.finish()?, Durability::Synced)?;
         self.sealed_count += 1;
         fs::remove_file(&path)?;
         self.open_bytes[stream as usize] = 0;

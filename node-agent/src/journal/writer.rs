@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 
 use metrics::{Counter, Gauge};
 use tiercel_detection::event::HashedFile;
+use tiercel_disk::{Durability, PRIVATE_FILE_MODE, write_atomically};
 use tiercel_health::LOSS_SHOWN;
 use tiercel_proto::v1::JournalEntry;
 use tiercel_proto::v1::activity_ack::Outcome;
@@ -27,7 +28,6 @@ use crate::enrich::{Hashes, Sha256};
 use crate::health::components;
 use crate::metrics::{counter, gauge};
 use crate::uplink::UplinkHandle;
-use crate::uplink::spool::atomic_file::{self, Durability, FILE_MODE};
 
 /// The pause between two rounds of writing. If an intruder kills the agent, the events of about
 /// this period never reach the files.
@@ -318,7 +318,7 @@ impl Writer {
         let mut file = options
             .append(true)
             .create(true)
-            .mode(FILE_MODE)
+            .mode(PRIVATE_FILE_MODE)
             .open(path)?;
         file.write_all(String::from_iter(lines).as_bytes())
     }
@@ -358,7 +358,7 @@ impl Writer {
 
         // After a failure, the file is written again in a second.
         let json = serde_json::to_vec(&progress).expect("numbers and texts are valid JSON");
-        match atomic_file::replace(&self.followed_path(), &json, Durability::Cached) {
+        match write_atomically(&self.followed_path(), &json, Durability::Cached) {
             Ok(()) => self.saved = progress,
             Err(error) => components().warn(COMPONENT, &self.describe(&error), LOSS_SHOWN),
         }

@@ -9,6 +9,7 @@ use anyhow::{Context as _, bail, ensure};
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use serde_json::Value;
 use tiercel_detection::{LoadOptions, RuleFile, RuleSet};
+use tiercel_disk::{Durability, write_atomically};
 use tiercel_oci::{Artifact, Reference, Registry};
 use tokio::sync::watch;
 use tracing::info;
@@ -16,7 +17,6 @@ use tracing::info;
 use super::files::{self, Pulled, one_line};
 use crate::config::PullConfig;
 use crate::health::report_problem;
-use crate::uplink::spool::atomic_file::{self, Durability};
 
 const COMPONENT: &str = "rule_artifacts";
 
@@ -280,7 +280,7 @@ impl Artifacts {
         let path = directory.join(FILE_NAME);
         let bytes = serde_json::to_vec(&self.copies)?;
         let written = fs::create_dir_all(directory)
-            .and_then(|()| atomic_file::replace(&path, &bytes, Durability::Synced));
+            .and_then(|()| write_atomically(&path, &bytes, Durability::Synced));
         self.is_unsaved = written.is_err();
         written.with_context(|| format!("failed to write {} for the next start", path.display()))
     }

@@ -341,7 +341,7 @@ mod tests {
         };
 
         // The agent writes a temporary file first. Each write to /dev/full fails with ENOSPC.
-        let temporary = exceptions.saved_file.path().with_extension("new");
+        let temporary = exceptions.saved_file.path().with_added_extension("partial");
         std::os::unix::fs::symlink("/dev/full", &temporary).unwrap();
         exceptions.replace(&UseExceptions {
             exceptions: vec![SignedException::new("2".to_owned(), for_cp, &node.key)],

@@ -4,10 +4,10 @@
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
+use tiercel_disk::{Durability, write_atomically};
 use tracing::warn;
 
 use crate::health::report_problem;
-use crate::uplink::spool::atomic_file::{self, Durability};
 
 /// A file whose failed write does not stop the agent. The health component `saved/NAME` is degraded
 /// until [`Self::retry`] has succeeded.
@@ -64,7 +64,7 @@ impl SavedFile {
 /// Replaces a file or, without `bytes`, removes it if it exists.
 pub(super) fn store(path: &Path, bytes: Option<&[u8]>) -> io::Result<()> {
     match bytes {
-        Some(bytes) => atomic_file::replace(path, bytes, Durability::Synced),
+        Some(bytes) => write_atomically(path, bytes, Durability::Synced),
         None => match fs::remove_file(path) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
             result => result,

@@ -6,10 +6,10 @@ use std::path::Path;
 
 use serde::{Deserialize, Serialize};
 use tiercel_detection::RuleFile;
+use tiercel_disk::{Durability, write_atomically};
 use tracing::warn;
 
 use super::inventory::Inventory;
-use crate::uplink::spool::atomic_file::{self, Durability};
 
 /// The file in the state directory. The number is the version of its format.
 const FILE_NAME: &str = "rules-1.json";
@@ -40,7 +40,7 @@ impl SavedRules {
     /// Saves these rules in place of the previous ones.
     pub(super) fn write(&self, directory: &Path) -> io::Result<()> {
         fs::create_dir_all(directory)?;
-        atomic_file::replace(
+        write_atomically(
             &directory.join(FILE_NAME),
             &serde_json::to_vec(self)?,
             Durability::Synced,

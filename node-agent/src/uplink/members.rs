@@ -4,7 +4,7 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use super::spool::atomic_file::{self, Durability};
+use tiercel_disk::{Durability, write_atomically};
 
 /// The limit for the member addresses that are accepted from the cluster. A cluster has at most
 /// five members.
@@ -48,7 +48,7 @@ impl KnownMembers {
         }
 
         let text = addresses.join("\n") + "\n";
-        if let Err(error) = atomic_file::replace(&self.path, text.as_bytes(), Durability::Synced) {
+        if let Err(error) = write_atomically(&self.path, text.as_bytes(), Durability::Synced) {
             tracing::warn!(%error, file = %self.path.display(), "failed to write the members of the cluster");
         }
     }

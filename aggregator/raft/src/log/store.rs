@@ -66,11 +66,7 @@ pub(crate) fn renew_log(
     // The write marker of the old log is removed, because it would make the new log look reverted.
     remove_if_exists(&marker_path(path)).map_err(failed)?;
 
-    let folder = path.parent().unwrap_or(Path::new("."));
-    std::fs::rename(&fresh, path)
-        .and_then(|()| std::fs::File::open(folder))
-        .and_then(|folder| folder.sync_all())
-        .map_err(failed)
+    tiercel_disk::rename_durably(&fresh, path).map_err(failed)
 }
 
 fn remove_if_exists(path: &Path) -> io::Result<()> {

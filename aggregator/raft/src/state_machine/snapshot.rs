@@ -5,7 +5,7 @@ use std::fs::{self, File};
 use std::io::{self, Read as _, Write as _};
 use std::path::{Path, PathBuf};
 
-use tiercel_disk::{DiskError, PacedFile};
+use tiercel_disk::{AtomicFile, DiskError, Durability, TEMPORARY_EXTENSION};
 use tiercel_state::State;
 use tiercel_state::codec::{CodecError, Encoded, RELEASE, Stored as _, UnknownFormat};
 
@@ -22,8 +22,6 @@ const HEADER_BYTES: usize = 12;
 
 /// Extension of complete files.
 const EXTENSION: &str = "snapshot";
-/// Extension of files that are still being written.
-const TEMPORARY_EXTENSION: &str = "partial";
 
 /// Name of the snapshot directory in the data directory.
 pub(crate) const SNAPSHOTS: &str = "snapshots";
@@ -140,20 +138,14 @@ impl SnapshotFolder {
         // The file name is derived from the log ID. The snapshot ID is not used, because a peer
         // could choose it to control the path.
         let name = name_of(contents.meta.last_log_id);
-        let temporary = self.path.join(format!("{name}.{TEMPORARY_EXTENSION}"));
         let target = self.path.join(format!("{name}.{EXTENSION}"));
 
-        // The file gets its final name only when it is complete and on disk. `self.sync` then makes
-        // the rename durable.
-        let mut file = PacedFile::create(&temporary).map_err(failed("create", &temporary))?;
-        let written = file
-            .write_all(&head)
-            .and_then(|()| file.write_all(state.bytes()));
-        written
-            .and_then(|()| file.sync_all())
-            .map_err(failed("write", &temporary))?;
-        fs::rename(&temporary, &target).map_err(failed("rename", &temporary))?;
-        self.sync()?;
+        let mut file =
+            AtomicFile::create(&target, Durability::Synced).map_err(failed("create", &target))?;
+        file.write_all(&head)
+            .and_then(|()| file.write_all(state.bytes()))
+            .and_then(|()| file.commit())
+            .map_err(failed("write", &target))?;
 
         // Only snapshots with a lower log index are removed, because a newer one may have been
         // received from a peer while this one was built.
@@ -205,13 +197,6 @@ impl SnapshotFolder {
             }
         }
         Ok(paths)
-    }
-
-    /// Makes a rename durable.
-    fn sync(&self) -> Result<(), SnapshotError> {
-        File::open(&self.path)
-            .and_then(|folder| folder.sync_all())
-            .map_err(failed("sync", &self.path))
     }
 }
 

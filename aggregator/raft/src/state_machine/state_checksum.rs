@@ -6,8 +6,8 @@
 //! the cause, such as a bit flip in memory or a software defect.
 
 use std::collections::VecDeque;
-use std::fs::{self, File};
-use std::io::{self, Write as _};
+use std::fs;
+use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};
@@ -16,6 +16,7 @@ use std::time::Duration;
 use crate::blocking::blocking;
 use crate::protocol::peer_info::StateChecksum;
 use ring::digest::{SHA256, digest};
+use tiercel_disk::{Durability, write_atomically};
 use tiercel_state::codec::{CodecError, Encoded};
 use tiercel_state::{State, UnixMillis};
 use tracing::{error, warn};
@@ -67,7 +68,10 @@ impl DivergenceMonitor {
             return;
         }
         error!(reason, "node quarantined: it neither votes nor serves");
-        if let Err(error) = write_durably(&self.mark, reason) {
+
+        // An empty file quarantines the node too, and can usually still be created on a full disk.
+        let write = |text: &str| write_atomically(&self.mark, text.as_bytes(), Durability::Synced);
+        if let Err(error) = write(reason).or_else(|_| write("")) {
             // Without the file, a restarted node would vote until the difference is detected again.
             error!(%error, path = %self.mark.display(), "failed to write quarantine file: do not restart this node");
         }
@@ -126,14 +130,6 @@ pub(crate) fn is_checksum_due(before: UnixMillis, now: UnixMillis, interval: Dur
 fn checksum(state: &State) -> Result<String, CodecError> {
     let encoded = Encoded::new(state.format(), state)?;
     Ok(hex::encode(digest(&SHA256, encoded.bytes())))
-}
-
-fn write_durably(path: &Path, text: &str) -> io::Result<()> {
-    let mut file = File::create(path)?;
-    file.write_all(text.as_bytes())?;
-    file.sync_all()?;
-    path.parent()
-        .map_or(Ok(()), |folder| File::open(folder)?.sync_all())
 }
 
 #[cfg(test)]

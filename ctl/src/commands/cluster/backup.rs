@@ -1,17 +1,17 @@
 //! `cluster backup` and `cluster verify-backup`. The first line of a backup is a JSON manifest with
 //! size and checksum.
 
-use std::fs::{self, File};
+use std::fs::File;
 use std::io::{self, BufRead as _, BufReader, Write as _};
 use std::path::Path;
 
 use anyhow::{Context as _, bail, ensure};
 use ring::digest::{Context, SHA256};
 use serde_json::{Value, json};
+use tiercel_disk::{AtomicFile, Durability};
 
 use crate::client::Client;
 use crate::output::{Output, text};
-use crate::private_file;
 
 /// Limit for the manifest, which has about 300 bytes.
 const MANIFEST_BYTES_MAX: usize = 64 << 10;
@@ -35,10 +35,8 @@ pub(super) async fn fetch(
         .download("/api/v1/cluster/backup", consistency.as_slice())
         .await?;
 
-    let partial = file.with_added_extension("partial");
-    let writing = || format!("failed to write {}", partial.display());
-    // A backup has the hashes of passwords.
-    let mut written = private_file::create(&partial).with_context(writing)?;
+    let writing = || format!("failed to write {}", file.display());
+    let mut written = AtomicFile::create(file, Durability::Synced).with_context(writing)?;
     while let Some(chunk) = response
         .chunk()
         .await
@@ -46,11 +44,10 @@ pub(super) async fn fetch(
     {
         written.write_all(&chunk).with_context(writing)?;
     }
-    written.sync_all().with_context(writing)?;
 
     // `verify` repeats the check under the final name, and prints the manifest.
-    check(&partial)?;
-    fs::rename(&partial, file).with_context(|| format!("failed to create {}", file.display()))?;
+    check(written.temporary_path())?;
+    written.commit().with_context(writing)?;
     verify(file, output)
 }
 

@@ -5,11 +5,12 @@ use std::time::{Duration, Instant};
 
 use prost::Message;
 use tiercel_alert::Alert;
+use tiercel_disk::sync_directory;
 use tiercel_proto::{Lane, Sequence, v1};
 
 use super::eviction::MEMORY_BYTES_MAX;
 use super::segment::Segment;
-use super::{Spool, atomic_file, record};
+use super::{Spool, record};
 
 /// Size at which a segment is closed: a full spool has few files, and evicting one drops only a
 /// small part of a lane.
@@ -148,7 +149,7 @@ impl Spool {
     pub fn sync(&mut self, lane: Lane, now: Instant) {
         let synced = self.current(lane).sync();
         let names_synced = if std::mem::take(&mut self.has_unsynced_names) {
-            atomic_file::sync_directory(&self.options.directory)
+            sync_directory(&self.options.directory)
         } else {
             Ok(())
         };

@@ -14,9 +14,9 @@ use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
+use tiercel_disk::{Durability, PRIVATE_FILE_MODE, write_atomically};
 use tiercel_proto::{AlertId, Generation, Lane, Sequence, SpoolId};
 
-use super::atomic_file::{self, Durability, FILE_MODE};
 use super::segment::StreamId;
 use super::skipped_ranges::SkippedRange;
 use super::stream::Stream;
@@ -136,7 +136,7 @@ impl CheckpointFile {
         durability: Durability,
     ) -> io::Result<()> {
         let mut body = postcard::to_stdvec(checkpoint).map_err(io::Error::other)?;
-        let written = atomic_file::replace(&self.path, &encode(&body), durability);
+        let written = write_atomically(&self.path, &encode(&body), durability);
 
         let Some(reserve) = &self.reserve else {
             return written;
@@ -162,7 +162,7 @@ fn open_reserve(path: &Path) -> io::Result<File> {
         .write(true)
         .create(true)
         .truncate(false)
-        .mode(FILE_MODE)
+        .mode(PRIVATE_FILE_MODE)
         .open(path)?;
     if file.metadata()?.len() < RESERVE_BYTES as u64 {
         file.write_all_at(&vec![0; RESERVE_BYTES], 0)?;

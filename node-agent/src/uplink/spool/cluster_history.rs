@@ -7,7 +7,7 @@ use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 
-use super::atomic_file::{self, Durability};
+use tiercel_disk::{Durability, write_atomically};
 
 /// The IDs that the last cluster reported, stored beside the checkpoint.
 #[derive(Debug)]
@@ -46,7 +46,7 @@ impl ClusterHistory {
             return Ok(());
         }
         self.clusters = clusters;
-        atomic_file::replace(
+        write_atomically(
             &self.path,
             (self.clusters.join("\n") + "\n").as_bytes(),
             Durability::Synced,

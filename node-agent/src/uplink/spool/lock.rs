@@ -6,8 +6,8 @@ use std::path::Path;
 
 use nix::errno::Errno;
 use nix::fcntl::{Flock, FlockArg};
+use tiercel_disk::PRIVATE_FILE_MODE;
 
-use super::atomic_file::FILE_MODE;
 use super::error::SpoolError;
 
 const LOCK_FILE: &str = "lock";
@@ -25,7 +25,7 @@ pub(super) fn lock(directory: &Path) -> Result<Flock<File>, SpoolError> {
         .write(true)
         .create(true)
         .truncate(false)
-        .mode(FILE_MODE)
+        .mode(PRIVATE_FILE_MODE)
         .open(directory.join(LOCK_FILE))
         .map_err(SpoolError::io("open the lock of", directory))?;
 

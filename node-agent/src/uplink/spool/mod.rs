@@ -16,7 +16,6 @@
 //! that it has other alerts under these IDs, and the agent [renames](Spool::rename) the stream.
 
 mod append;
-pub(crate) mod atomic_file;
 mod checkpoint;
 mod cluster_history;
 mod error;
@@ -45,9 +44,9 @@ use std::time::Instant;
 
 use nix::fcntl::Flock;
 use tiercel_alert::Timestamp;
+use tiercel_disk::{Durability, sync_directory};
 use tiercel_proto::{AlertId, Generation, Lane, Sequence, SpoolId};
 
-use atomic_file::Durability;
 use checkpoint::{Checkpoint, CheckpointFile, Entry};
 use cluster_history::ClusterHistory;
 use segment::Segment;
@@ -126,7 +125,7 @@ impl Spool {
         let recovery = recovery::recover(&options.directory, &checkpoint_file)?;
 
         // A run that was killed may not have synced the names of its segments.
-        if let Err(error) = atomic_file::sync_directory(&options.directory) {
+        if let Err(error) = sync_directory(&options.directory) {
             tracing::warn!(%error, "failed to sync the directory of the spool");
         }
 

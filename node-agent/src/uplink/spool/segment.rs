@@ -6,9 +6,9 @@ use std::io::{self, Write};
 use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
+use tiercel_disk::PRIVATE_FILE_MODE;
 use tiercel_proto::{Generation, Lane, Sequence, SpoolId};
 
-use super::atomic_file::FILE_MODE;
 use super::record::{self, Parsed};
 
 const EXTENSION: &str = "segment";
@@ -80,7 +80,7 @@ impl Segment {
             .append(true)
             .read(true)
             .create_new(true)
-            .mode(FILE_MODE)
+            .mode(PRIVATE_FILE_MODE)
             .open(&path)?;
         Ok(Self {
             first,

@@ -1,0 +1,178 @@
+//! Atomic file replacement: readers see either the old content or all of the new content.
+
+use std::fs::{self, File, OpenOptions};
+use std::io::{self, Write};
+use std::os::unix::fs::OpenOptionsExt as _;
+use std::path::{Path, PathBuf};
+
+use crate::directory::rename_durably;
+
+/// Owner-only access. Our files hold secrets, or alerts with other users' command lines.
+pub const PRIVATE_FILE_MODE: u32 = 0o600;
+
+/// Appended to a file's name while it is being written. A crash can leave such a file behind until
+/// the next write to the same path, so callers that never reuse a path must clean up at startup.
+pub const TEMPORARY_EXTENSION: &str = "partial";
+
+/// Large files are synced in steps of this size, which an SSD writes in a few milliseconds. Every
+/// ack needs an fsync of the Raft log, which would otherwise queue behind the whole file.
+const UNSYNCED_BYTES_MAX: usize = 1 << 20;
+
+/// What a write must survive.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Durability {
+    /// Survives a power failure.
+    Synced,
+    /// Survives a process crash. A power failure can leave the file stale or damaged.
+    Cached,
+}
+
+/// Creates or replaces the file at `path` through an [`AtomicFile`].
+pub fn write_atomically(path: &Path, content: &[u8], durability: Durability) -> io::Result<()> {
+    let mut file = AtomicFile::create(path, durability)?;
+    file.write_all(content)?;
+    file.commit()
+}
+
+/// A temporary file that replaces its destination on [`commit`](Self::commit), and is deleted if it
+/// is dropped first. A destination must have only one writer at a time.
+#[derive(Debug)]
+pub struct AtomicFile {
+    file: File,
+    temporary: PathBuf,
+    destination: PathBuf,
+    durability: Durability,
+    unsynced_bytes: usize,
+    is_committed: bool,
+}
+
+impl AtomicFile {
+    /// Creates an empty temporary file with [`PRIVATE_FILE_MODE`] next to `destination`.
+    pub fn create(destination: &Path, durability: Durability) -> io::Result<Self> {
+        let temporary = destination.with_added_extension(TEMPORARY_EXTENSION);
+
+        // Never reuse a leftover: it could be a symlink or have a wider mode. If it can't be
+        // removed, the open fails.
+        drop(fs::remove_file(&temporary));
+        let file = OpenOptions::new()
+            .write(true)
+            .create_new(true)
+            .mode(PRIVATE_FILE_MODE)
+            .open(&temporary)?;
+
+        Ok(Self {
+            file,
+            temporary,
+            destination: destination.to_owned(),
+            durability,
+            unsynced_bytes: 0,
+            is_committed: false,
+        })
+    }
+
+    /// Returns the path at which the content can be read back before the commit.
+    pub fn temporary_path(&self) -> &Path {
+        &self.temporary
+    }
+
+    /// Returns the temporary file, for changing its owner or mode.
+    pub fn as_file(&self) -> &File {
+        &self.file
+    }
+
+    /// Replaces the destination. A symlink is replaced, not followed.
+    ///
+    /// # Errors
+    /// The destination is unchanged after an error, unless only the final directory sync failed.
+    pub fn commit(mut self) -> io::Result<()> {
+        match self.durability {
+            Durability::Synced => {
+                self.file.sync_all()?;
+                rename_durably(&self.temporary, &self.destination)?;
+            }
+            Durability::Cached => fs::rename(&self.temporary, &self.destination)?,
+        }
+        self.is_committed = true;
+        Ok(())
+    }
+}
+
+impl Write for AtomicFile {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        if self.durability == Durability::Cached {
+            return self.file.write(bytes);
+        }
+
+        if self.unsynced_bytes >= UNSYNCED_BYTES_MAX {
+            self.file.sync_data()?;
+            self.unsynced_bytes = 0;
+        }
+        let room = UNSYNCED_BYTES_MAX - self.unsynced_bytes;
+        let written = self.file.write(&bytes[..bytes.len().min(room)])?;
+        self.unsynced_bytes += written;
+        Ok(written)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.file.flush()
+    }
+}
+
+impl Drop for AtomicFile {
+    fn drop(&mut self) {
+        if !self.is_committed {
+            // Best effort: this only frees disk space.
+            drop(fs::remove_file(&self.temporary));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::os::unix::fs::{MetadataExt as _, symlink};
+
+    use super::*;
+
+    #[test]
+    fn large_write_is_split_and_complete() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("file");
+        let bytes = b"seven b".repeat(UNSYNCED_BYTES_MAX / 3);
+
+        let mut file = AtomicFile::create(&path, Durability::Synced).unwrap();
+        assert_eq!(file.write(&bytes).unwrap(), UNSYNCED_BYTES_MAX);
+        file.write_all(&bytes[UNSYNCED_BYTES_MAX..]).unwrap();
+        file.commit().unwrap();
+
+        assert!(fs::read(path).unwrap() == bytes);
+    }
+
+    #[test]
+    fn abandoned_write_leaves_only_the_old_file() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("file");
+        write_atomically(&path, b"old", Durability::Cached).unwrap();
+
+        let mut file = AtomicFile::create(&path, Durability::Synced).unwrap();
+        file.write_all(b"new").unwrap();
+        drop(file);
+
+        assert_eq!(fs::read(&path).unwrap(), b"old");
+        assert_eq!(fs::read_dir(&directory).unwrap().count(), 1);
+    }
+
+    #[test]
+    fn planted_symlink_does_not_redirect_the_write() {
+        let directory = tempfile::tempdir().unwrap();
+        let [path, link, victim] =
+            ["ca.key", "ca.key.partial", "victim"].map(|name| directory.path().join(name));
+        fs::write(&victim, "untouched").unwrap();
+        symlink(&victim, link).unwrap();
+
+        write_atomically(&path, b"secret", Durability::Synced).unwrap();
+
+        assert_eq!(fs::read(&victim).unwrap(), b"untouched");
+        assert_eq!(fs::read(&path).unwrap(), b"secret");
+        assert_eq!(fs::symlink_metadata(&path).unwrap().mode() & 0o777, 0o600);
+    }
+}
