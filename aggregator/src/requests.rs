@@ -7,12 +7,13 @@
 //! in place of its answer. It delays the result at most until the deadline, and changes no other answer.
 
 use std::collections::{BTreeMap, HashMap};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures::FutureExt as _;
 use futures::future::{BoxFuture, join_all};
+use parking_lot::Mutex;
 use prost::Message as _;
 use tiercel_alert::Text;
 use tiercel_api::AskAgents;
@@ -81,7 +82,7 @@ impl AgentRequests {
             stream: stream.downgrade(),
             open: Mutex::default(),
         });
-        let mut channels = lock(&self.channels);
+        let mut channels = self.channels.lock();
         channels
             .entry(agent.clone())
             .or_default()
@@ -104,7 +105,7 @@ impl AgentRequests {
     async fn ask_here(&self, wanted: &v1::AskAgents) -> v1::AgentResponses {
         let request = wanted.request.clone().unwrap_or_default();
         let connected: Vec<(String, Arc<Channel>)> = {
-            let channels = lock(&self.channels);
+            let channels = self.channels.lock();
             let latest =
                 |name: &String| Some((name.clone(), channels.get(&**name)?.last()?.clone()));
             wanted.agents.iter().filter_map(latest).collect()
@@ -192,7 +193,7 @@ impl PassToAgents for AgentRequests {
 impl Channel {
     async fn ask(&self, mut request: v1::AgentRequest) -> Answer {
         let timeout = Duration::from_millis(request.timeout_millis.into());
-        let Some((id, answered)) = lock(&self.open).add() else {
+        let Some((id, answered)) = self.open.lock().add() else {
             return error("it has too many requests that it has not answered");
         };
         request.id = id;
@@ -231,7 +232,7 @@ impl OpenRequests {
 impl Registration {
     /// Passes a response of the agent to whoever waits for it. Any other response is ignored.
     pub(crate) fn receive(&self, response: v1::AgentResponse) {
-        let Some(waiting) = lock(&self.channel.open).by_id.remove(&response.id) else {
+        let Some(waiting) = self.channel.open.lock().by_id.remove(&response.id) else {
             return;
         };
 
@@ -252,9 +253,9 @@ impl Registration {
 
 impl Drop for Registration {
     fn drop(&mut self) {
-        lock(&self.channel.open).by_id.clear();
+        self.channel.open.lock().by_id.clear();
 
-        let mut channels = lock(&self.requests.channels);
+        let mut channels = self.requests.channels.lock();
         let of_agent = channels.entry(self.agent.clone()).or_default();
         of_agent.retain(|channel| !Arc::ptr_eq(channel, &self.channel));
         if of_agent.is_empty() {
@@ -277,8 +278,4 @@ fn question(agents: Vec<String>, request: agent_request::Kind, timeout: Duration
 
 fn error(reason: &str) -> Answer {
     Answer::Error(reason.to_owned())
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -1,8 +1,9 @@
 //! The part of the configuration that all members share. It can change while they run.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::{Mutex, MutexGuard};
 use prost::Message as _;
 use tiercel_alert::{Alert, Text};
 use tiercel_config::Part;
@@ -205,6 +206,6 @@ impl CurrentConfig {
 
     /// Locks the status, to read or change it. The lock must not be held for long.
     pub fn status(&self) -> MutexGuard<'_, ConfigStatus> {
-        self.0.status.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.status.lock()
     }
 }

@@ -27,7 +27,6 @@ mod cache;
 mod clickhouse;
 mod error;
 mod filter;
-mod lock;
 mod query;
 mod queue;
 mod record;
@@ -45,7 +44,7 @@ mod writer;
 
 use std::ops::Range;
 use std::path::Path;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::thread::JoinHandle;
 
 pub use backend::Backend;
@@ -64,9 +63,9 @@ pub use store::{ACTIVITY_DIRECTORY, DIRECTORY, HistoryStats, Totals};
 pub use writer::Writer;
 
 use bytes::Bytes;
+use parking_lot::Mutex;
 use tiercel_state::{AlertSink, ArchiveCursor, Record, UnixMillis};
 
-use lock::lock;
 use queue::{CONGESTED_BYTES, QUEUED_BYTES_MAX};
 use record::{Row, Span};
 use segment::Segments;
@@ -109,7 +108,9 @@ impl History {
         ] {
             let thread = std::thread::Builder::new().name(name.to_owned());
             let thread = thread.spawn(move || writer.run());
-            lock(&history.writers)
+            history
+                .writers
+                .lock()
                 .push(thread.map_err(|source| HistoryError::StartWriter { source })?);
         }
         Ok(history)
@@ -181,8 +182,8 @@ impl History {
     /// Sets the time by which the age of alerts is judged. The history reads no clock, because a
     /// wrong one would delete all alerts. Until the first call, no alert is too old.
     pub fn set_time(&self, now: UnixMillis) {
-        *lock(&self.store.time) = now;
-        *lock(&self.activity.time) = now;
+        *self.store.time.lock() = now;
+        *self.activity.time.lock() = now;
     }
 
     /// Makes `directory` a copy of the history: adds the alerts that are missing or damaged there,
@@ -300,23 +301,23 @@ impl History {
 
     /// Position of the newest alert.
     pub fn head(&self) -> Option<Cursor> {
-        lock(&self.store.stats).totals.head
+        self.store.stats.lock().totals.head
     }
 
     /// Returns the number of alerts by the labels of Falco's exporters. Alerts copied from other
     /// members are not counted.
     pub fn series(&self) -> Vec<(SeriesLabels, SeriesCount)> {
-        let mut series = Vec::from_iter(lock(&self.store.series).counts.clone());
+        let mut series = Vec::from_iter(self.store.series.lock().counts.clone());
         series.sort_unstable_by(|(left, _), (right, _)| left.cmp(right));
         series
     }
 
     /// Returns current statistics without reading from disk.
     pub fn stats(&self) -> HistoryStats {
-        let mut stats = lock(&self.store.stats).clone();
+        let mut stats = self.store.stats.lock().clone();
         (stats.queued_records, stats.write_error) = self.store.queue.status();
-        stats.progress_at = Some(*lock(&self.store.segments.progress_at));
-        stats.overflow_series_alerts = lock(&self.store.series).overflow;
+        stats.progress_at = Some(*self.store.segments.progress_at.lock());
+        stats.overflow_series_alerts = self.store.series.lock().overflow;
         stats
     }
 
@@ -324,7 +325,7 @@ impl History {
     pub fn close(&self) {
         self.store.queue.close();
         self.activity.queue.close();
-        for writer in std::mem::take(&mut *lock(&self.writers)) {
+        for writer in std::mem::take(&mut *self.writers.lock()) {
             if writer.join().is_err() {
                 tracing::error!("history writer thread panicked");
             }
@@ -366,7 +367,7 @@ impl AlertSink for History {
     fn flush(&self) -> bool {
         // The activity is flushed too, but the result is ignored: a failure to write activity must
         // not delay the snapshot.
-        let has_writers = !lock(&self.writers).is_empty();
+        let has_writers = !self.writers.lock().is_empty();
         if has_writers {
             self.activity.queue.flush();
         }

@@ -4,12 +4,12 @@
 //! entries. A writer whose disk has failed must not stop the cluster, so a full queue then drops
 //! alerts. They are a gap, which other members fill.
 
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use parking_lot::{Condvar, Mutex, MutexGuard};
 use tiercel_state::ArchiveCursor;
 
-use crate::lock;
 use crate::record::Row;
 
 /// Limit for the memory of the queued alerts. The writer can hold as much again while it works.
@@ -77,7 +77,7 @@ impl Queue {
 
     /// Adds the alerts of a log entry, unless the history already has them, as after a restart.
     pub(crate) fn push(&self, rows: impl Iterator<Item = Row>) {
-        let mut state = lock(&self.state);
+        let mut state = self.state.lock();
         let is_dropping = state.is_closed || self.overflows(&state);
         let was_empty = state.rows.is_empty();
         let latest = state.latest;
@@ -99,7 +99,7 @@ impl Queue {
 
     /// Continues after this position. Alerts up to there that were not pushed become a gap.
     pub(crate) fn skip_to(&self, latest: ArchiveCursor) {
-        let mut state = lock(&self.state);
+        let mut state = self.state.lock();
         if latest > state.latest {
             state.latest = latest;
             state.requested.skips += 1;
@@ -110,7 +110,7 @@ impl Queue {
     /// Returns the latest position if the writer is stalled or has not yet recorded a gap. Searches
     /// then cannot expect to see the alerts up to that position soon.
     pub(crate) fn out_of_reach(&self) -> Option<ArchiveCursor> {
-        let state = lock(&self.state);
+        let state = self.state.lock();
         (state.requested.skips > state.done.skips || self.is_stalled(&state))
             .then_some(state.latest)
     }
@@ -121,12 +121,13 @@ impl Queue {
         let is_urgent = |state: &QueueState| {
             state.is_closed || state.requested != state.done || state.bytes >= CONGESTED_BYTES
         };
-        let state = self.wait(lock(&self.state), pause, is_urgent);
-        let mut state = self.wait(state, timeout, |state| {
+        let mut state = self.state.lock();
+        self.wait(&mut state, pause, is_urgent);
+        self.wait(&mut state, timeout, |state| {
             is_urgent(state) || !state.rows.is_empty()
         });
 
-        *lock(&self.progress_at) = Instant::now();
+        *self.progress_at.lock() = Instant::now();
         state.bytes = 0;
         let latest = state.latest;
         let requests = state.requested;
@@ -148,7 +149,7 @@ impl Queue {
         } else {
             work.requests.flushes
         };
-        lock(&self.state).done = Requests {
+        self.state.lock().done = Requests {
             flushes,
             ..work.requests
         };
@@ -158,12 +159,12 @@ impl Queue {
     /// Waits until all alerts that were added before are on disk. Returns false if the writer has
     /// stalled.
     pub(crate) fn flush(&self) -> bool {
-        let mut state = lock(&self.state);
+        let mut state = self.state.lock();
         state.requested.flushes += 1;
         let goal = state.requested.flushes;
         self.changed.notify_all();
         loop {
-            state = self.wait(state, Duration::from_secs(1), |state| {
+            self.wait(&mut state, Duration::from_secs(1), |state| {
                 state.done.flushes >= goal
             });
             let is_done = state.done.flushes >= goal;
@@ -177,38 +178,38 @@ impl Queue {
 
     /// Whether further alerts are dropped.
     pub(crate) fn is_overflowing(&self) -> bool {
-        self.overflows(&lock(&self.state))
+        self.overflows(&self.state.lock())
     }
 
     /// Whether the queue has at least this many bytes, and the writer is not stalled.
     pub(crate) fn exceeds(&self, bytes: usize) -> bool {
-        let state = lock(&self.state);
+        let state = self.state.lock();
         state.bytes >= bytes && !self.is_stalled(&state)
     }
 
     pub(crate) fn latest(&self) -> ArchiveCursor {
-        lock(&self.state).latest
+        self.state.lock().latest
     }
 
     /// Sets the result of the last write, and returns whether it has changed.
     pub(crate) fn set_write_error(&self, error: Option<String>) -> bool {
-        std::mem::replace(&mut lock(&self.state).write_error, error.clone()) != error
+        std::mem::replace(&mut self.state.lock().write_error, error.clone()) != error
     }
 
     /// Returns the number of queued alerts, and why writes fail.
     pub(crate) fn status(&self) -> (usize, Option<String>) {
-        let state = lock(&self.state);
+        let state = self.state.lock();
         (state.rows.len(), state.write_error.clone())
     }
 
     /// Closes the queue. Queued alerts are still written, and later ones are dropped.
     pub(crate) fn close(&self) {
-        lock(&self.state).is_closed = true;
+        self.state.lock().is_closed = true;
         self.changed.notify_all();
     }
 
     pub(crate) fn is_closed(&self) -> bool {
-        lock(&self.state).is_closed
+        self.state.lock().is_closed
     }
 
     fn overflows(&self, state: &QueueState) -> bool {
@@ -216,20 +217,17 @@ impl Queue {
     }
 
     fn is_stalled(&self, state: &QueueState) -> bool {
-        state.write_error.is_some() || lock(&self.progress_at).elapsed() > STALL_MAX
+        state.write_error.is_some() || self.progress_at.lock().elapsed() > STALL_MAX
     }
 
     /// Waits until `is_over` returns true, or for at most `timeout`.
-    fn wait<'a>(
+    fn wait(
         &self,
-        state: MutexGuard<'a, QueueState>,
+        state: &mut MutexGuard<'_, QueueState>,
         timeout: Duration,
         is_over: impl Fn(&QueueState) -> bool,
-    ) -> MutexGuard<'a, QueueState> {
+    ) {
         let must_wait = |state: &mut QueueState| !timeout.is_zero() && !is_over(state);
-        self.changed
-            .wait_timeout_while(state, timeout, must_wait)
-            .unwrap_or_else(PoisonError::into_inner)
-            .0
+        self.changed.wait_while_for(state, must_wait, timeout);
     }
 }

@@ -19,7 +19,7 @@ use crate::block::columns::Part;
 use crate::block::{Block, Reader, id_hash};
 use crate::record::{Key, Span};
 use crate::store::Store;
-use crate::{Cursor, Filter, HistoryAlert, HistoryError, Page, Query, lock};
+use crate::{Cursor, Filter, HistoryAlert, HistoryError, Page, Query};
 
 /// Time limit for one page. The client continues with the cursor.
 const PAGE_TIME_MAX: Duration = Duration::from_millis(400);
@@ -218,15 +218,18 @@ impl Store {
         rows: &[u32],
         part: Part,
     ) -> io::Result<Vec<HistoryAlert>> {
-        if let Some(alerts) = lock(&self.cache).get(rows.iter().map(|row| part.keys[*row as usize]))
+        if let Some(alerts) = self
+            .cache
+            .lock()
+            .get(rows.iter().map(|row| part.keys[*row as usize]))
         {
             return Ok(alerts);
         }
 
         let alerts = reader.alerts_of(part, rows)?;
         let alerts = Vec::from_iter(alerts.into_iter().map(|(_, alert)| alert.into()));
-        let evicted = lock(&self.cache).add(&alerts);
-        lock(&self.stats).cache_evictions += evicted;
+        let evicted = self.cache.lock().add(&alerts);
+        self.stats.lock().cache_evictions += evicted;
         Ok(alerts)
     }
 

@@ -7,10 +7,11 @@ use std::fs::{self, File, TryLockError};
 use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, OnceLock};
+use std::sync::{Arc, OnceLock};
 use std::time::Instant;
 
 use bytes::Bytes;
+use parking_lot::Mutex;
 use tiercel_disk::{AtomicFile, DiskError, Durability, TEMPORARY_EXTENSION};
 use tiercel_proto::error::Chain;
 use tiercel_state::{ArchiveCursor, UnixMillis};
@@ -18,7 +19,7 @@ use tiercel_state::{ArchiveCursor, UnixMillis};
 use crate::block::{self, Block, BlockFile, BlockWriter, Entry, Location, MAGIC, ROWS_MAX};
 use crate::record::{Row, Span};
 use crate::shares::Usage;
-use crate::{HistoryError, Retention, lock};
+use crate::{HistoryError, Retention};
 
 const EXTENSION: &str = "alerts";
 
@@ -121,12 +122,13 @@ impl Segments {
     }
 
     pub(crate) fn list(&self) -> Vec<Arc<Segment>> {
-        lock(&self.list).clone()
+        self.list.lock().clone()
     }
 
     /// Returns the blocks that are not known to be damaged, oldest first.
     pub(crate) fn blocks(&self) -> Vec<Arc<Block>> {
-        lock(&self.list)
+        self.list
+            .lock()
             .iter()
             .flat_map(|segment| &segment.blocks)
             .filter(|block| !block.is_damaged())
@@ -141,7 +143,7 @@ impl Segments {
         blocks: &[Arc<Block>],
         reserved: &[Span],
     ) -> Result<(), HistoryError> {
-        let _changing = lock(&self.changing);
+        let _changing = self.changing.lock();
         self.remove_damaged_blocks()?;
 
         // The holes between the known spans are filled. An empty span at the very end makes
@@ -199,7 +201,7 @@ impl Segments {
     ) -> Result<Vec<Arc<Block>>, HistoryError> {
         let mut writer = BlockWriter::new(ArchiveCursor::default(), self.retention.block_bytes());
         for block in blocks {
-            *lock(&self.progress_at) = Instant::now();
+            *self.progress_at.lock() = Instant::now();
             let Some(entries) = block.read(|reader| reader.entries())? else {
                 continue;
             };
@@ -284,7 +286,7 @@ impl Segments {
             segment.file.is_obsolete.store(true, Ordering::Relaxed);
         }
 
-        let mut list = lock(&self.list);
+        let mut list = self.list.lock();
         list.retain(|segment| !old.iter().any(|old| Arc::ptr_eq(old, segment)));
         list.extend(new);
         list.sort_by_key(|segment| segment.span);
@@ -325,7 +327,7 @@ impl Segments {
             let mut file = AtomicFile::create(path, Durability::Synced)?;
             for part in parts {
                 file.write_all(part)?;
-                *lock(&self.progress_at) = Instant::now();
+                *self.progress_at.lock() = Instant::now();
             }
             file.commit()
         };
@@ -341,7 +343,7 @@ impl Segments {
             ..cursor
         };
 
-        let _changing = lock(&self.changing);
+        let _changing = self.changing.lock();
         let mut later = self.list();
         later.retain(|segment| segment.span.through.received_at > now);
         for segment in &later {

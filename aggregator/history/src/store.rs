@@ -4,9 +4,10 @@
 //! snapshot waits until they are in a segment.
 
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Instant;
 
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tiercel_state::{ArchiveCursor, Sender, UnixMillis};
 use tokio::sync::Semaphore;
@@ -18,7 +19,7 @@ use crate::record::{Cursor, Row, Span};
 use crate::segment::Segments;
 use crate::series::{self, SeriesTable};
 use crate::trim::Removed;
-use crate::{HistoryError, Retention, lock};
+use crate::{HistoryError, Retention};
 
 /// Name of the directory in `data_dir`.
 pub const DIRECTORY: &str = "history";
@@ -161,12 +162,12 @@ impl Store {
     }
 
     pub(crate) fn time(&self) -> UnixMillis {
-        *lock(&self.time)
+        *self.time.lock()
     }
 
     /// Adds the next alerts. Returns the number of alerts that are missing before or between them.
     pub(crate) fn append(&self, rows: &[Row]) -> u64 {
-        let mut recent = lock(&self.recent);
+        let mut recent = self.recent.lock();
         let mut skipped = 0;
         let mut alerts = Vec::new();
         for row in rows {
@@ -182,14 +183,14 @@ impl Store {
         }
         drop(recent);
 
-        lock(&self.series).count(&alerts);
+        self.series.lock().count(&alerts);
         skipped
     }
 
     /// Continues after this position, and returns the number of alerts that are missing up to
     /// there.
     pub(crate) fn skip_to(&self, latest: ArchiveCursor) -> u64 {
-        let mut recent = lock(&self.recent);
+        let mut recent = self.recent.lock();
         let skipped = Span {
             after: recent.span().through,
             through: latest,
@@ -211,7 +212,7 @@ impl Store {
     /// overdue for removal, or in any case if `must_flush` is set. Only the writer calls it.
     pub(crate) fn write(&self, must_flush: bool, now: UnixMillis) -> Result<(), HistoryError> {
         let retention = &self.segments.retention;
-        let mut recent = lock(&self.recent);
+        let mut recent = self.recent.lock();
 
         // `recent` has finished blocks, whose `ends` are their oldest and newest alert, and an open
         // block with the alerts in `cursors()`.
@@ -238,22 +239,22 @@ impl Store {
 
         // Write the metric series before the segment. After a crash, alerts that are in a segment
         // are not replayed, so they would otherwise never be counted.
-        let series = lock(&self.series).encode();
+        let series = self.series.lock().encode();
         self.segments
             .write_file(&self.segments.directory.join(series::FILE_NAME), [&*series])?;
 
-        let _changing = lock(&self.segments.changing);
+        let _changing = self.segments.changing.lock();
         self.segments.replace(&[], &blocks)?;
-        lock(&self.recent).blocks.clear();
+        self.recent.lock().blocks.clear();
         Ok(())
     }
 
     /// Applies the retention, and counts what it has removed.
     pub(crate) fn trim(&self, now: UnixMillis) -> Result<Removed, HistoryError> {
         // While the file of the series is replaced, it exists twice.
-        let series_bytes = lock(&self.series).file_bytes;
+        let series_bytes = self.series.lock().file_bytes;
         let removed = self.segments.trim(now, 2 * series_bytes)?;
-        let mut stats = lock(&self.stats);
+        let mut stats = self.stats.lock();
         stats.expired_records += removed.expired;
         stats.evicted_records += removed.evicted;
         stats.top_sender = removed.top_sender.clone().or(stats.top_sender.take());
@@ -263,7 +264,7 @@ impl Store {
     /// Adds the alerts of these blocks that lie in gaps.
     pub(crate) fn fill_gaps(&self, blocks: &[Arc<Block>]) -> Result<(), HistoryError> {
         // The spans of the alerts in memory, and all later ones, are left to the writer.
-        let recent = lock(&self.recent);
+        let recent = self.recent.lock();
         let later = Span {
             after: recent.span().after,
             through: Span::ALL.through,
@@ -284,14 +285,14 @@ impl Store {
 
     /// Whether alerts up to this position are still in the queue of a writer that works.
     pub(crate) fn awaits(&self, latest: ArchiveCursor) -> bool {
-        let taken = lock(&self.recent).span().through;
+        let taken = self.recent.lock().span().through;
         taken.number < latest.number && self.queue.out_of_reach().is_none()
     }
 
     /// Returns all blocks, oldest first. The last one is the open block, which may be empty. The
     /// file of a block is not deleted while the block is in use.
     pub(crate) fn blocks(&self) -> Vec<Arc<Block>> {
-        let mut recent = lock(&self.recent);
+        let mut recent = self.recent.lock();
         let open = recent.open_block();
         let mut blocks = self.finished_blocks(&recent);
         blocks.push(open);
@@ -319,7 +320,7 @@ impl Store {
     }
 
     fn gaps_until(&self, latest: Option<ArchiveCursor>) -> Vec<Span> {
-        let recent = lock(&self.recent);
+        let recent = self.recent.lock();
         let blocks = self.finished_blocks(&recent);
         let spans = blocks
             .iter()
@@ -338,12 +339,12 @@ impl Store {
             .iter()
             .map(|segment| segment.bytes)
             .sum();
-        let bytes = segment_bytes + lock(&self.series).file_bytes;
+        let bytes = segment_bytes + self.series.lock().file_bytes;
         let missing = self.gaps().iter().map(|gap| gap.alerts()).sum();
 
         // The newest alerts, in `recent.cursors()`, are not in a finished block yet. `head` is the
         // position of the newest alert of all.
-        let recent = lock(&self.recent);
+        let recent = self.recent.lock();
         let blocks = self.finished_blocks(&recent);
         let records = blocks.iter().map(|block| block.summary.rows).sum::<u64>()
             + recent.cursors().len() as u64;
@@ -359,7 +360,7 @@ impl Store {
             .or(newest)
             .map(Cursor::from);
 
-        lock(&self.stats).totals = Totals {
+        self.stats.lock().totals = Totals {
             records,
             bytes,
             head,

@@ -5,11 +5,11 @@ use std::sync::Arc;
 
 use tiercel_state::{Sender, UnixMillis};
 
+use crate::HistoryError;
 use crate::block::Entry;
 use crate::record::Span;
 use crate::segment::{Segment, Segments};
 use crate::shares::{self, Usage};
-use crate::{HistoryError, lock};
 
 /// A segment is not merged with the next one if it is more than this many times as large. Further
 /// small segments will follow, and each merge rewrites both files.
@@ -34,7 +34,7 @@ impl Segments {
 
         // Each round makes one change, and then releases the lock for others.
         loop {
-            let _changing = lock(&self.changing);
+            let _changing = self.changing.lock();
             self.remove_damaged_blocks()?;
             let segments = self.list();
 

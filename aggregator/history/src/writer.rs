@@ -5,10 +5,10 @@ use std::time::{Duration, Instant};
 
 use tiercel_proto::error::Chain;
 
+use crate::HistoryError;
 use crate::queue::Work;
 use crate::store::Store;
 use crate::trim::Removed;
-use crate::{HistoryError, lock};
 
 /// Number of alerts that are added under one lock. Searches wait for that lock.
 const STEP_ROWS: usize = 256;
@@ -57,15 +57,15 @@ impl Writer {
     fn run_round(&mut self, work: &Work) {
         for rows in work.rows.chunks(STEP_ROWS) {
             let skipped = self.store.append(rows);
-            lock(&self.store.stats).dropped_records += skipped;
+            self.store.stats.lock().dropped_records += skipped;
             self.write(false);
         }
         let skipped = self.store.skip_to(work.latest);
-        lock(&self.store.stats).dropped_records += skipped;
+        self.store.stats.lock().dropped_records += skipped;
 
         // With unlimited retention, series do not expire either.
         if self.store.segments.retention.age_max != Duration::MAX {
-            lock(&self.store.series).remove_idle(self.store.time());
+            self.store.series.lock().remove_idle(self.store.time());
         }
 
         self.write(work.must_flush);
@@ -78,7 +78,7 @@ impl Writer {
     fn write(&mut self, must_flush: bool) {
         loop {
             let now = self.store.time();
-            *lock(&self.store.segments.progress_at) = Instant::now();
+            *self.store.segments.progress_at.lock() = Instant::now();
             let written = self.store.write(must_flush, now);
             let must_retry = written.is_err() && !self.store.queue.is_closed();
 
@@ -99,7 +99,7 @@ impl Writer {
     /// Counts a failed write, and logs its error unless that is the same as before.
     fn report(&self, result: Result<(), HistoryError>) {
         let error = result.err().map(|error| Chain(&error).to_string());
-        lock(&self.store.stats).write_errors += u64::from(error.is_some());
+        self.store.stats.lock().write_errors += u64::from(error.is_some());
         let has_changed = self.store.queue.set_write_error(error.clone());
         if has_changed && let Some(error) = error {
             tracing::error!(error, "failed to write history, retrying");
@@ -114,7 +114,7 @@ impl Writer {
             .logged_at
             .is_none_or(|logged_at| logged_at.elapsed() >= EVICTION_LOG_INTERVAL)
         {
-            let evicted = lock(&self.store.stats).evicted_records;
+            let evicted = self.store.stats.lock().evicted_records;
             tracing::info!(
                 kind = sender.kind.name(),
                 top_sender = &*sender.name,

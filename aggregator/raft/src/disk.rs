@@ -3,8 +3,10 @@
 
 use std::collections::VecDeque;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
+
+use parking_lot::Mutex;
 
 use crate::clock::wall_clock;
 use crate::log::{LogStore, WriteStats};
@@ -46,13 +48,7 @@ struct Trend {
 impl DiskTrend {
     /// Returns the last hours, oldest first.
     pub(crate) fn hours(&self) -> Vec<DiskHour> {
-        self.0
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .hours
-            .iter()
-            .copied()
-            .collect()
+        self.0.lock().hours.iter().copied().collect()
     }
 
     /// Records the trend until the node stops.
@@ -74,7 +70,7 @@ impl DiskTrend {
     /// Records the mean duration of writes and the used disk space for the current hour, and begins
     /// a new hour if necessary.
     fn record(&self, now: UnixMillis, writes: WriteStats, disk: Option<DiskSpace>) {
-        let mut trend = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut trend = self.0.lock();
         let hour = now.0 / HOUR_MS;
         if trend.hours.is_empty() || trend.hour != hour {
             if trend.hours.len() == HOURS {

@@ -1,8 +1,9 @@
 //! What to do about an alert, from the description of its rule.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::Mutex;
 use tiercel_alert::Text;
 use tiercel_api::advice_by_rule;
 use tiercel_state::{Content, RuleSet, SenderKind, State};
@@ -32,7 +33,7 @@ pub(super) fn rules_of(state: &State, content: &Content) -> Option<RuleSet> {
 
 impl Advice {
     pub(super) fn get(&self, rules: &RuleSet, rule: &str) -> Option<Text> {
-        let mut known = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut known = self.0.lock();
         if known.len() > RULE_SETS_MAX {
             known.clear();
         }

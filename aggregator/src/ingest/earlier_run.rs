@@ -7,9 +7,10 @@
 //! other alerts. The state keeps too little to tell these cases apart, so the history is asked.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tiercel_alert::{Text, Timestamp};
 use tiercel_history::{Lookup, Members, Replica};
 use tiercel_proto::{AlertId, Sequence};
@@ -145,7 +146,7 @@ impl Turns {
     }
 
     fn queue_of(&self, agent: &Text) -> Arc<tokio::sync::Mutex<()>> {
-        let mut queues = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut queues = self.0.lock();
         if let Some(queue) = queues.get(agent).and_then(Weak::upgrade) {
             return queue;
         }
@@ -174,6 +175,6 @@ mod tests {
 
         drop(first);
         assert!(try_take("intruder").is_some());
-        assert_eq!(turns.0.lock().unwrap().len(), 1);
+        assert_eq!(turns.0.lock().len(), 1);
     }
 }

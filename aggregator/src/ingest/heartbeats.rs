@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 use std::net::{IpAddr, SocketAddr};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
+use parking_lot::Mutex;
 use tiercel_alert::Text;
 use tiercel_health::{Component, State};
 use tiercel_proto::v1;
@@ -76,7 +76,7 @@ impl HeartbeatBuffer {
 
     /// Adds heartbeats. The latest one of each agent is kept.
     pub fn record(&self, heartbeats: Vec<HeartbeatReport>, now: Instant) {
-        let mut pending = self.lock();
+        let mut pending = self.0.lock();
         for mut heartbeat in heartbeats {
             if let Some(address) = heartbeat.address {
                 pending
@@ -97,7 +97,7 @@ impl HeartbeatBuffer {
 
     /// Removes and returns up to `count_max` heartbeats.
     pub fn take(&self, count_max: usize, now: Instant) -> Vec<HeartbeatReport> {
-        let mut pending = self.lock();
+        let mut pending = self.0.lock();
         std::iter::from_fn(|| pending.heartbeats.pop_first())
             .take(count_max)
             .map(|(agent, last)| {
@@ -115,12 +115,12 @@ impl HeartbeatBuffer {
 
     /// Records that this node reached the leader, or is the leader.
     pub fn reached_leader(&self, now: Instant) {
-        self.lock().reached_at = now;
+        self.0.lock().reached_at = now;
     }
 
     /// How long this node has not reached a leader.
     pub fn alone_for(&self, now: Instant) -> Duration {
-        now.saturating_duration_since(self.lock().reached_at)
+        now.saturating_duration_since(self.0.lock().reached_at)
     }
 
     /// Whether agents should connect to another member.
@@ -130,11 +130,7 @@ impl HeartbeatBuffer {
 
     /// Number of dropped heartbeats.
     pub(super) fn dropped(&self) -> u64 {
-        self.lock().dropped
-    }
-
-    fn lock(&self) -> MutexGuard<'_, PendingHeartbeats> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock().dropped
     }
 }
 

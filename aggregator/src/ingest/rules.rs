@@ -1,9 +1,10 @@
 //! Requests the rules of agents that the cluster does not know yet.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use parking_lot::Mutex;
 use tiercel_alert::Text;
 use tiercel_proto::description_sha256;
 use tiercel_raft::Cluster;
@@ -24,7 +25,7 @@ pub(super) struct RuleRequests(Arc<Mutex<Vec<(Text, Instant)>>>);
 impl RuleRequests {
     /// Returns whether this agent should send its rules now.
     pub(super) fn take_turn(&self, agent: &Text, now: Instant) -> bool {
-        let mut recent = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut recent = self.0.lock();
         recent.retain(|(_, at)| now.saturating_duration_since(*at) < AGENT_INTERVAL);
 
         let has_to_wait = recent.iter().any(|(asked, at)| {

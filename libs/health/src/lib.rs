@@ -5,9 +5,10 @@
 //! Start with [`Components`], the table of one process, to which all its parts report.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
 /// How long a component stays degraded after a loss of data: long enough for a person who was
@@ -172,12 +173,13 @@ impl Components {
 
     /// Replaces a component by the state that another process has reported for it.
     pub fn adopt(&self, component: Component) {
-        self.lock()
+        self.0
+            .lock()
             .insert(component.name.clone(), Entry::new(component));
     }
 
     pub fn retain(&self, is_kept: impl Fn(&Component) -> bool) {
-        self.lock().retain(|_, entry| is_kept(&entry.component));
+        self.0.lock().retain(|_, entry| is_kept(&entry.component));
     }
 
     /// Returns all components by name.
@@ -186,24 +188,21 @@ impl Components {
     }
 
     fn all_at(&self, now: Instant) -> Vec<Component> {
-        self.lock()
+        self.0
+            .lock()
             .values()
             .map(|entry| entry.shown_at(now).clone())
             .collect()
     }
 
     fn update(&self, name: &str, change: impl FnOnce(&mut Entry)) {
-        change(self.lock().entry(name.to_owned()).or_insert_with(|| {
+        change(self.0.lock().entry(name.to_owned()).or_insert_with(|| {
             Entry::new(Component {
                 name: name.to_owned(),
                 since_ms: now_ms(),
                 ..Component::default()
             })
         }));
-    }
-
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<String, Entry>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -3,8 +3,10 @@
 use std::collections::BTreeMap;
 use std::fmt::Display;
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
+
+use parking_lot::Mutex;
 
 /// Limit for log lines per reason and [`LOG_INTERVAL`]. It is enough to name the hosts of a faulty
 /// deployment, and too low to fill a disk.
@@ -28,7 +30,7 @@ struct Rejected {
 impl Rejections {
     /// Returns the number of rejected peers by reason.
     pub fn totals(&self) -> BTreeMap<&'static str, u64> {
-        let rejections = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let rejections = self.0.lock();
         rejections
             .iter()
             .map(|(reason, rejected)| (*reason, rejected.total))
@@ -46,7 +48,7 @@ impl Rejections {
     /// Counts a rejection. Returns `None` if it must not be logged, and otherwise the number of
     /// rejections that were omitted since the last log line.
     fn count(&self, reason: &'static str, now: Instant) -> Option<u64> {
-        let mut rejections = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut rejections = self.0.lock();
         let new = Rejected {
             total: 0,
             interval_start: now,

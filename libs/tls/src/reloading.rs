@@ -2,7 +2,9 @@
 
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
+
+use parking_lot::Mutex;
 
 /// The metadata that changes when a file is modified or replaced.
 #[derive(Debug, PartialEq, Eq)]
@@ -74,7 +76,7 @@ impl<T> Reloading<T> {
     }
 
     fn read<R>(&self, read: impl FnOnce(&Loaded<T>) -> R) -> R {
-        let mut loaded = self.loaded.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut loaded = self.loaded.lock();
 
         // The stamps come before the content, so that the next call notices a file that changes
         // while it is being read.

@@ -2,12 +2,13 @@
 //! never decrease and confirmed writes stay visible.
 
 use std::net::SocketAddr;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
 use anyhow::Context;
+use parking_lot::Mutex;
 use serde::Serialize;
 use serde_json::{Value, json};
 use tiercel_tests::harness::{Api, wait_for};
@@ -84,10 +85,7 @@ impl Observer {
 
     /// Updates the addresses of the members.
     pub(super) fn set_endpoints(&self, endpoints: Vec<SocketAddr>) {
-        *self
-            .endpoints
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner) = endpoints;
+        *self.endpoints.lock() = endpoints;
     }
 
     /// Stops the observer and returns its results.
@@ -151,7 +149,7 @@ impl Watch {
                 break;
             }
             let endpoint = {
-                let endpoints = endpoints.lock().unwrap_or_else(PoisonError::into_inner);
+                let endpoints = endpoints.lock();
                 endpoints[usize::try_from(turn % endpoints.len() as u64).unwrap_or_default()]
             };
 

@@ -1,7 +1,7 @@
 //! Webhook receiver with response modes, which records all requests.
 
 use std::net::{IpAddr, SocketAddr, TcpListener};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::Duration;
 
@@ -13,6 +13,7 @@ use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper::{Request, Response, StatusCode};
 use hyper_util::rt::TokioIo;
+use parking_lot::Mutex;
 use serde::Serialize;
 use serde_json::Value;
 use tokio::net::TcpStream;
@@ -146,10 +147,7 @@ impl Receiver {
 
     /// Returns all received requests.
     pub(super) fn arrivals(&self) -> Vec<Arrival> {
-        self.arrivals
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .clone()
+        self.arrivals.lock().clone()
     }
 }
 
@@ -218,10 +216,7 @@ async fn take(
 
     let mode = *mode.borrow();
     let arrival = Arrival::read(&head.headers, &body, mode);
-    arrivals
-        .lock()
-        .unwrap_or_else(PoisonError::into_inner)
-        .push(arrival);
+    arrivals.lock().push(arrival);
 
     let mut response = Response::new(String::new());
     match mode {

@@ -1,9 +1,10 @@
 //! Capabilities of a source: its hooks, how each is attached, and which system calls need it.
 
 use std::fmt;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Instant;
 
+use parking_lot::Mutex;
 use tiercel_alert::Text;
 
 use super::{KernelEvent, ProbeArrivals};
@@ -161,7 +162,7 @@ pub struct SharedCapabilities(Arc<Mutex<CapabilityMatrix>>);
 impl SharedCapabilities {
     /// Replaces the capabilities, but keeps the arrivals of probes.
     pub fn publish(&self, matrix: CapabilityMatrix) {
-        let mut current = self.lock();
+        let mut current = self.0.lock();
         *current = CapabilityMatrix {
             probe: current.probe,
             ..matrix
@@ -170,14 +171,10 @@ impl SharedCapabilities {
 
     /// Notes that an event of a probe has reached detection.
     pub fn note_probe(&self, event: &KernelEvent) {
-        self.lock().probe.note(event, Instant::now());
+        self.0.lock().probe.note(event, Instant::now());
     }
 
     pub fn get(&self) -> CapabilityMatrix {
-        self.lock().clone()
-    }
-
-    fn lock(&self) -> MutexGuard<'_, CapabilityMatrix> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock().clone()
     }
 }

@@ -6,9 +6,10 @@
 
 use std::collections::BTreeSet;
 use std::io::ErrorKind;
-use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::OnceLock;
 use std::time::{Duration, Instant};
 
+use parking_lot::{Mutex, MutexGuard};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -94,7 +95,7 @@ pub(crate) fn new_worker() -> Option<Worker> {
 
 /// Locks the pool, and removes the stuck workers that have since answered or exited.
 fn pool() -> MutexGuard<'static, Pool> {
-    let mut pool = POOL.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut pool = POOL.lock();
     pool.stuck.retain(|stuck| stuck.worker.is_stuck());
     pool
 }

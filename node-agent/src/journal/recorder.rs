@@ -3,9 +3,10 @@
 
 use std::hash::{BuildHasher as _, Hash};
 use std::net::IpAddr;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use jiff::tz::TimeZone;
+use parking_lot::{Mutex, MutexGuard};
 use rustc_hash::FxSeededState;
 use tiercel_alert::{Alert, Priority, Text, Timestamp, TokenBucket};
 use tiercel_detection::OutputContext;
@@ -94,7 +95,7 @@ pub(super) struct Queue(Mutex<Waiting>);
 
 impl Queue {
     fn lock(&self) -> MutexGuard<'_, Waiting> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     pub(super) fn take(&self) -> Waiting {

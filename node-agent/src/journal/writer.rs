@@ -5,10 +5,11 @@ use std::fs::{self, OpenOptions};
 use std::io::{self, Write as _};
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use metrics::{Counter, Gauge};
+use parking_lot::Mutex;
 use tiercel_detection::event::HashedFile;
 use tiercel_disk::{Durability, PRIVATE_FILE_MODE, write_atomically};
 use tiercel_health::LOSS_SHOWN;
@@ -70,9 +71,7 @@ impl Default for Status {
 
 impl Status {
     fn last_round(&self) -> impl std::ops::DerefMut<Target = (Instant, Option<String>)> {
-        self.last_round
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
+        self.last_round.lock()
     }
 
     pub(super) fn progress_age(&self) -> Duration {

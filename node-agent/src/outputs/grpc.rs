@@ -8,11 +8,12 @@ use std::fs;
 use std::os::unix::fs::FileTypeExt as _;
 use std::os::unix::net::UnixListener;
 use std::path::Path;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::{Duration, SystemTime};
 
 use anyhow::Context as _;
+use parking_lot::Mutex;
 use tiercel_alert::Alert;
 use tiercel_detection::rule::ENGINE_VERSION;
 use tiercel_http_server::{Limits, Protocol, Server};
@@ -233,20 +234,14 @@ impl AlertService {
         requests: Option<Streaming<outputs::Request>>,
     ) -> Result<Response<Alerts>, Status> {
         let queue = Arc::clone(&self.queue);
-        let unread = queue
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .connect();
+        let unread = queue.lock().connect();
         let mut unread = unread.ok_or_else(|| Status::resource_exhausted("too many clients"))?;
 
         let (client, alerts) = mpsc::channel(1);
         let mut stats = self.stats.clone();
         tokio::spawn(async move {
             send_all(&mut unread, requests, &client, &mut stats).await;
-            queue
-                .lock()
-                .unwrap_or_else(PoisonError::into_inner)
-                .disconnect(unread);
+            queue.lock().disconnect(unread);
         });
         Ok(Response::new(ReceiverStream::new(alerts)))
     }

@@ -5,9 +5,10 @@
 //! class.
 
 use std::collections::VecDeque;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use parking_lot::Mutex;
 use tiercel_alert::Alert;
 use tiercel_proto::Lane;
 use tokio::sync::Notify;
@@ -48,7 +49,7 @@ struct State {
 impl Queue {
     /// Adds an alert. Returns false if the lane is full.
     pub(super) fn push(&self, alert: &Arc<Alert>, lane: Lane) -> bool {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         if state.lane(lane).len() >= LANE_ALERTS_MAX {
             return false;
         }
@@ -69,7 +70,7 @@ impl Queue {
     pub(super) async fn pop(&self) -> Option<Queued> {
         loop {
             let is_closed = self.is_closed();
-            let next = self.lock().pop(Instant::now());
+            let next = self.state.lock().pop(Instant::now());
             if next.is_some() || is_closed {
                 return next;
             }
@@ -79,35 +80,31 @@ impl Queue {
 
     /// Returns an alert to the head of its lane.
     pub(super) fn put_back(&self, queued: Queued) {
-        self.lock().lane(queued.lane).push_front(queued);
+        self.state.lock().lane(queued.lane).push_front(queued);
     }
 
     /// Returns whether a more urgent lane has an alert.
     pub(super) fn has_alerts_above(&self, lane: Lane) -> bool {
-        self.lock().lanes[..lane.index()]
+        self.state.lock().lanes[..lane.index()]
             .iter()
             .any(|alerts| !alerts.is_empty())
     }
 
     pub(super) fn is_full(&self, lane: Lane) -> bool {
-        self.lock().lane(lane).len() >= LANE_ALERTS_MAX
+        self.state.lock().lane(lane).len() >= LANE_ALERTS_MAX
     }
 
     pub(super) fn len(&self) -> usize {
-        self.lock().lanes.iter().map(VecDeque::len).sum()
+        self.state.lock().lanes.iter().map(VecDeque::len).sum()
     }
 
     pub(super) fn close(&self) {
-        self.lock().is_closed = true;
+        self.state.lock().is_closed = true;
         self.changed.notify_one();
     }
 
     pub(super) fn is_closed(&self) -> bool {
-        self.lock().is_closed
-    }
-
-    fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock().is_closed
     }
 }
 
@@ -145,7 +142,7 @@ mod tests {
                 assert!(queue.push(&Arc::new(alert("line")), lane));
             }
             let now = delay.map_or(start, |delay| Instant::now() + delay);
-            std::iter::from_fn(|| Some(queue.lock().pop(now)?.number)).collect::<Vec<_>>()
+            std::iter::from_fn(|| Some(queue.state.lock().pop(now)?.number)).collect::<Vec<_>>()
         };
         assert_eq!(order(None), [1, 2, 3, 4, 5]);
         assert_eq!(order(Some(OVERTAKE_AFTER)), [3, 5, 2, 1, 4]);

@@ -104,10 +104,7 @@ impl UplinkHandle {
 
     /// Returns the counters and the state of the connection.
     pub fn status(&self) -> UplinkStatus {
-        self.status
-            .lock()
-            .unwrap_or_else(std::sync::PoisonError::into_inner)
-            .clone()
+        self.status.lock().clone()
     }
 
     /// Returns the state of the component `certificate`, and its reason.

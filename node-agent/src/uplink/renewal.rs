@@ -4,10 +4,11 @@
 //! switched off for months. With each certificate they send their CA certificates, so a new CA
 //! reaches the agents within a day.
 
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant, SystemTime};
 
 use anyhow::Context as _;
+use parking_lot::Mutex;
 use tiercel_certs::{SigningRequest, replace_ca_file};
 use tiercel_health::State;
 use tiercel_proto::error::{Chain, WireError};
@@ -70,7 +71,6 @@ impl Certificate {
             return self.health_without_credentials();
         };
         let renewal_error = self.renewal_error.lock();
-        let renewal_error = renewal_error.unwrap_or_else(PoisonError::into_inner);
 
         let left = time_left(credentials);
         let expiry = match left.as_secs() / 3_600 {
@@ -112,8 +112,7 @@ impl Certificate {
     }
 
     fn set_renewal_error(&self, error: Option<String>) {
-        let known = self.renewal_error.lock();
-        *known.unwrap_or_else(PoisonError::into_inner) = error;
+        *self.renewal_error.lock() = error;
     }
 }
 

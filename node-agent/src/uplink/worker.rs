@@ -1,9 +1,10 @@
 //! The worker: one thread that owns the spool and executes the commands of the state machine. No
 //! other thread writes to the spool.
 
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
 
+use parking_lot::Mutex;
 use tiercel_alert::{Alert, Timestamp};
 use tiercel_proto::v1::{self, forward_request, forward_response};
 use tiercel_proto::{Generation, Lane, RULES_BYTES_MAX, Sequence, SpoolId, description_sha256};
@@ -688,10 +689,7 @@ impl Worker {
 
     fn publish(&self, now: Instant) {
         let status = self.counters.status(&self.spool, now);
-        *self
-            .status
-            .lock()
-            .unwrap_or_else(std::sync::PoisonError::into_inner) = status;
+        *self.status.lock() = status;
     }
 }
 

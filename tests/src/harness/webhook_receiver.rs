@@ -1,7 +1,7 @@
 //! Webhook receiver that responds with 200 and stores all requests.
 
 use std::net::{Ipv4Addr, SocketAddr};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use anyhow::Context;
 use axum::Router;
@@ -9,6 +9,7 @@ use axum::body::Bytes;
 use axum::extract::{DefaultBodyLimit, State};
 use axum::http::HeaderMap;
 use axum::routing::post;
+use parking_lot::Mutex;
 use serde_json::Value;
 use tokio::runtime::{Builder, Runtime};
 
@@ -89,18 +90,12 @@ impl WebhookReceiver {
 
     /// Returns the number of received requests.
     pub fn deliveries_len(&self) -> usize {
-        self.deliveries
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .len()
+        self.deliveries.lock().len()
     }
 
     /// Returns the received requests in order.
     pub fn deliveries(&self) -> Vec<Delivery> {
-        self.deliveries
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .clone()
+        self.deliveries.lock().clone()
     }
 }
 
@@ -123,8 +118,5 @@ async fn keep(State(deliveries): State<Deliveries>, headers: HeaderMap, body: By
         headers: headers.collect(),
         body: serde_json::from_slice(&body).unwrap_or(Value::Null),
     };
-    deliveries
-        .lock()
-        .unwrap_or_else(PoisonError::into_inner)
-        .push(delivery);
+    deliveries.lock().push(delivery);
 }

@@ -2,8 +2,9 @@
 
 use std::collections::HashMap;
 use std::net::{IpAddr, Ipv6Addr};
-use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
+
+use parking_lot::Mutex;
 
 /// This many wrong passwords in a row cause the first delay. Each further failure doubles the
 /// delay.
@@ -49,7 +50,7 @@ impl FailedLogins {
         now: Instant,
     ) -> Result<(), Duration> {
         let key = (network(address), user.to_owned());
-        let mut failures = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut failures = self.0.lock();
 
         let recent = failures
             .get(&key)
@@ -89,10 +90,7 @@ impl FailedLogins {
 
     /// Removes the failures of an address for a user.
     pub(crate) fn succeeded(&self, address: IpAddr, user: &str) {
-        self.0
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .remove(&(network(address), user.to_owned()));
+        self.0.lock().remove(&(network(address), user.to_owned()));
     }
 }
 
@@ -161,7 +159,7 @@ mod tests {
         for user in 0..=ENTRIES_MAX {
             logins.attempt(address, &user.to_string(), now).unwrap();
         }
-        assert_eq!(logins.0.lock().unwrap().len(), ENTRIES_MAX);
+        assert_eq!(logins.0.lock().len(), ENTRIES_MAX);
         assert!(
             logins.attempt(address, "ada", now).is_err(),
             "the delay remains"

@@ -5,8 +5,8 @@
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
+use parking_lot::Mutex;
 use tiercel_alert::Text;
 use tiercel_state::UnixMillis;
 
@@ -97,7 +97,7 @@ impl InputStats {
 
     /// Counts a rejection and keeps it for the REST API.
     pub fn reject(&self, at: UnixMillis, sender: &Text, rejection: Rejection) {
-        let mut rejections = self.rejections();
+        let mut rejections = self.rejections.lock();
         rejections.alerts[rejection.reason as usize] += rejection.alerts;
         rejections.latest.truncate(REJECTIONS_MAX - 1);
         rejections
@@ -127,18 +127,12 @@ impl InputStats {
 
     /// Rejected alerts by reason.
     pub fn rejected_alerts(&self) -> [(&'static str, u64); RejectionReason::ALL.len()] {
-        let alerts = self.rejections().alerts;
+        let alerts = self.rejections.lock().alerts;
         RejectionReason::ALL.map(|reason| (reason.name(), alerts[reason as usize]))
     }
 
     /// The latest rejections with their time and sender, newest first.
     pub fn latest_rejections(&self) -> Vec<(UnixMillis, Text, Rejection)> {
-        self.rejections().latest.iter().cloned().collect()
-    }
-
-    fn rejections(&self) -> MutexGuard<'_, Rejections> {
-        self.rejections
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
+        self.rejections.lock().latest.iter().cloned().collect()
     }
 }

@@ -1,8 +1,9 @@
 //! Permits for responses that can last long: event streams and exports.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use crate::ApiError;
@@ -39,7 +40,7 @@ impl Default for StreamPermits {
 impl StreamPermits {
     /// Returns a permit, unless the user or the node has too many streams.
     pub(crate) fn acquire(&self, user: &str) -> Result<StreamPermit, ApiError> {
-        let mut by_user = self.by_user.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut by_user = self.by_user.lock();
 
         // Users without a stream, whose permits are all available, are removed.
         by_user.retain(|_, permits| permits.available_permits() < STREAMS_OF_USER_MAX);

@@ -191,7 +191,7 @@ fn overlapping_files_of_a_crash_or_of_another_member_have_each_alert_once() {
             (numbers(&store), store.gaps()),
             ((1..=4_000).collect(), vec![])
         );
-        assert_eq!(lock(&store.stats).totals.bytes, size_of(directory.path()));
+        assert_eq!(store.stats.lock().totals.bytes, size_of(directory.path()));
     }
 }
 

@@ -22,9 +22,7 @@ use super::queue::{QUEUED_BYTES_MAX, Queue, STALL_MAX};
 use super::record::Row;
 use super::store::Store;
 use super::trim::Removed;
-use super::{
-    Backend, Cursor, FacetQuery, Filter, History, HistoryAlert, Page, Query, Retention, lock,
-};
+use super::{Backend, Cursor, FacetQuery, Filter, History, HistoryAlert, Page, Query, Retention};
 
 const FOREVER: Retention = Retention {
     age_max: Duration::MAX,
@@ -589,7 +587,7 @@ fn expired_alerts_are_removed() {
         assert_eq!(indexes(&left), [10, 9, 8, 7]);
         assert!(get(&store, alert_id(6, 0)).is_none());
         assert!(get(&store, alert_id(7, 0)).is_some());
-        assert_eq!(lock(&store.stats).totals.records, 4);
+        assert_eq!(store.stats.lock().totals.records, 4);
 
         // A retention that keeps nothing removes the other four alerts and a new one.
         store.append(&[shell(11)]);
@@ -602,7 +600,7 @@ fn expired_alerts_are_removed() {
         // Expired alerts are no gap, even if the retention is made longer afterwards.
         store.segments.retention = FOREVER;
         assert_eq!(
-            (lock(&store.stats).totals.records, store.gaps()),
+            (store.stats.lock().totals.records, store.gaps()),
             (0, vec![])
         );
     }
@@ -664,7 +662,7 @@ fn flood(
             .sum::<u64>();
         store.append(&batch);
         trim(&mut store, retention, log_index);
-        let size = lock(&store.stats).totals.bytes;
+        let size = store.stats.lock().totals.bytes;
         assert_eq!(size, size_of(directory));
         assert!(size <= bytes_max, "{size} bytes after {log_index} alerts");
     }
@@ -800,7 +798,7 @@ fn remaining_alerts_are_found_after_others_were_evicted() {
 
     // The flood has evicted alerts. The others are listed newest first, and are found by their IDs.
     let alerts = all_alerts(&store);
-    assert_eq!(alerts.len() as u64, lock(&store.stats).totals.records);
+    assert_eq!(alerts.len() as u64, store.stats.lock().totals.records);
     assert!(
         alerts
             .windows(2)
@@ -828,7 +826,7 @@ fn remaining_alerts_are_found_after_others_were_evicted() {
     let reopened = Store::open(directory.path(), FOREVER).unwrap();
     assert_eq!(all_alerts(&reopened), alerts);
     assert_eq!(
-        lock(&reopened.stats).totals.bytes,
+        reopened.stats.lock().totals.bytes,
         size_of(directory.path())
     );
 }
@@ -919,7 +917,7 @@ fn cached_alert_obeys_filter_and_retention() {
     // Reading alert 3 by its ID puts it into the cache, where its position is the key.
     let alert = get(&store, alert_id(3, 0)).unwrap();
     assert_eq!(
-        crate::lock(&store.cache).get([alert.cursor.key()].into_iter()),
+        store.cache.lock().get([alert.cursor.key()].into_iter()),
         Some(vec![alert.clone()])
     );
 
@@ -1200,7 +1198,7 @@ fn history_is_complete_after_a_full_disk() {
 
 #[test]
 fn full_queue_makes_the_state_machine_wait_and_drops_only_if_the_writer_has_stalled() {
-    let progress_at = Arc::new(std::sync::Mutex::new(Instant::now()));
+    let progress_at = Arc::new(parking_lot::Mutex::new(Instant::now()));
     let queue = Queue::new(ArchiveCursor::default(), Arc::clone(&progress_at));
     let large = |n| Row {
         body: vec![0; QUEUED_BYTES_MAX].into(),
@@ -1210,7 +1208,7 @@ fn full_queue_makes_the_state_machine_wait_and_drops_only_if_the_writer_has_stal
     assert!(queue.exceeds(QUEUED_BYTES_MAX));
     queue.push([shell(2)].into_iter());
     assert_eq!((queue.status().0, queue.out_of_reach()), (2, None));
-    *lock(&progress_at) -= 2 * STALL_MAX;
+    *progress_at.lock() -= 2 * STALL_MAX;
     assert!(!queue.exceeds(QUEUED_BYTES_MAX) && !queue.flush() && queue.is_overflowing());
     queue.push([shell(3)].into_iter());
     let work = queue.take(Duration::from_secs(3_600), Duration::from_secs(3_600));

@@ -290,7 +290,7 @@ fn copying_keeps_the_size_limit_and_counts_what_it_evicts() {
     });
     let new = (directory, Arc::new(new));
     assert_eq!(repair(&replica(&new, &[Some(&whole)])), Repair::Complete);
-    let stats = lock(&new.1.stats).clone();
+    let stats = new.1.stats.lock().clone();
     assert!(
         stats.evicted_records > 0 && stats.totals.bytes <= 20_000,
         "{stats:?}"

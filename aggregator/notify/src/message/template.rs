@@ -5,10 +5,11 @@
 //! Jinja.
 
 use std::collections::{BTreeMap, HashSet};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use minijinja::value::{Serde, Value};
 use minijinja::{Environment, Output, State, UndefinedBehavior, escape_formatter};
+use parking_lot::Mutex;
 use serde::Serialize;
 use serde::de::IgnoredAny;
 use tiercel_alert::Alert;
@@ -52,11 +53,11 @@ pub(crate) struct Warning(Arc<Mutex<Option<String>>>);
 
 impl Warning {
     pub(crate) fn set(&self, reason: String) {
-        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = Some(reason);
+        *self.0.lock() = Some(reason);
     }
 
     pub(crate) fn take(&self) -> Option<String> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).take()
+        self.0.lock().take()
     }
 
     /// Returns the text of a rendered template. If rendering failed, the error becomes the warning.

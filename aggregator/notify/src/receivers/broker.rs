@@ -2,11 +2,12 @@
 
 use std::fmt;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::Context as _;
 use futures::future::BoxFuture;
+use parking_lot::Mutex;
 use schemars::JsonSchema;
 use serde::Deserialize;
 use tiercel_http_client::{OptionError, TlsOptions, read_secret};
@@ -246,11 +247,7 @@ impl<B: Broker> BrokerArchive<B> {
         }
 
         // The connection is put back only after a success, so every failure leads to a new one.
-        let kept = self
-            .connection
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .take();
+        let kept = self.connection.lock().take();
         let mut connection = match kept.filter(|(_, used_at)| used_at.elapsed() < IDLE_MAX) {
             Some((connection, _)) => connection,
             None => {
@@ -269,10 +266,7 @@ impl<B: Broker> BrokerArchive<B> {
             published.map_err(|error| DeliveryError::retryable(may_have_arrived, error))?;
         rejected.extend(rejected_by_broker);
 
-        *self
-            .connection
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner) = Some((connection, Instant::now()));
+        *self.connection.lock() = Some((connection, Instant::now()));
         Ok(rejected)
     }
 }

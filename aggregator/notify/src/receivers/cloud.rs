@@ -2,13 +2,14 @@
 //! and `ring`.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 use std::{env, fmt, fs};
 
 use anyhow::Context as _;
 use bytes::Bytes;
 use oauth2::AccessToken;
+use parking_lot::Mutex;
 use reqsign_core::crypto::CryptoProvider;
 use reqsign_core::{Context, Error, FileRead, HttpSend, ProvideCredential, StaticEnv};
 use ring::rand::SystemRandom;
@@ -110,11 +111,7 @@ impl Environment {
             .await;
 
         // Prefer the original HTTP error, because the provider's own error has less detail.
-        let failure = http
-            .failure
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .take();
+        let failure = http.failure.lock().take();
         loaded
             .map_err(|error| failure.unwrap_or_else(|| error.into()))?
             .context("missing, incomplete or not supported")
@@ -191,7 +188,7 @@ impl HttpSend for Http {
             .await
             .map(|text| http::Response::new(text.into()))
             .map_err(|error| {
-                *self.failure.lock().unwrap_or_else(PoisonError::into_inner) = Some(error);
+                *self.failure.lock() = Some(error);
                 Error::unexpected("request failed")
             })
     }

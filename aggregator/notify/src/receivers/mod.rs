@@ -39,10 +39,11 @@ pub(crate) mod syslog;
 pub(crate) mod webhook;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use futures::future::BoxFuture;
+use parking_lot::Mutex;
 use ring::hmac;
 use tiercel_alert::Text;
 use tiercel_state::Notification;
@@ -245,10 +246,7 @@ impl InstrumentedNotifier {
 
     /// Returns the statistics.
     pub fn stats(&self) -> AttemptStats {
-        *self
-            .stats
-            .lock()
-            .unwrap_or_else(|poisoned| poisoned.into_inner())
+        *self.stats.lock()
     }
 }
 
@@ -286,10 +284,7 @@ impl Notifier for InstrumentedNotifier {
                 .deliver(without_links.as_ref().unwrap_or(notification))
                 .await;
 
-            let mut stats = self
-                .stats
-                .lock()
-                .unwrap_or_else(|poisoned| poisoned.into_inner());
+            let mut stats = self.stats.lock();
             stats.count(&delivered, started.elapsed());
             drop(stats);
             delivered

@@ -5,7 +5,6 @@
 //! node. They only change the time of an election, so a wrong conclusion cannot lose data.
 
 use std::collections::BTreeMap;
-use std::sync::PoisonError;
 use std::time::{Duration, Instant};
 
 use openraft::ServerState;
@@ -49,22 +48,14 @@ impl Cluster {
     /// ignored.
     pub(crate) fn record_leader_contact(&self, vote: &Vote) {
         if *vote >= self.inner.raft.metrics().borrow().vote {
-            *self
-                .inner
-                .leader_contact
-                .lock()
-                .unwrap_or_else(PoisonError::into_inner) = Some(Instant::now());
+            *self.inner.leader_contact.lock() = Some(Instant::now());
         }
     }
 
     /// Returns the time since the last message from a leader; `None` if this process has received
     /// none.
     pub(super) fn since_leader_contact(&self) -> Option<Duration> {
-        self.inner
-            .leader_contact
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .map(|at| at.elapsed())
+        self.inner.leader_contact.lock().map(|at| at.elapsed())
     }
 
     /// Probes the other voters whenever this node has had no contact to a leader for half of the

@@ -9,11 +9,12 @@ mod time;
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use openraft::error::{ClientWriteError, RaftError};
+use parking_lot::Mutex;
 use tiercel_health::Components;
 use tiercel_state::codec::FORMAT;
 use tiercel_state::{
@@ -197,11 +198,7 @@ impl Cluster {
 
     /// Returns the result of the last probe of each other member.
     pub fn peer_statuses(&self) -> BTreeMap<NodeId, PeerStatus> {
-        self.inner
-            .peer_statuses
-            .lock()
-            .unwrap_or_else(|poisoned| poisoned.into_inner())
-            .clone()
+        self.inner.peer_statuses.lock().clone()
     }
 
     /// Returns the number of agents that are connected to this node. Ingest updates it, and other
@@ -256,7 +253,6 @@ impl Cluster {
     /// Returns the highest index of a committed entry that another member is known to have stored.
     fn index_stored_by(&self, node: NodeId, metrics: &RaftMetrics) -> Option<u64> {
         let applied = self.inner.applied_by_peers.lock();
-        let applied = applied.unwrap_or_else(|poisoned| poisoned.into_inner());
 
         // Only a leader knows what it has replicated. Entries that are not committed yet may be
         // removed again.
@@ -526,20 +522,12 @@ impl Cluster {
     /// Updates the state of the scheduled backups on this node. Other members receive it when they
     /// probe this node.
     pub fn note_backups(&self, record: BackupRecord) {
-        *self
-            .inner
-            .backups
-            .lock()
-            .unwrap_or_else(|poisoned| poisoned.into_inner()) = Some(record);
+        *self.inner.backups.lock() = Some(record);
     }
 
     /// Returns the state of the scheduled backups on this node; `None` without a schedule.
     pub(crate) fn own_backups(&self) -> Option<BackupRecord> {
-        self.inner
-            .backups
-            .lock()
-            .unwrap_or_else(|poisoned| poisoned.into_inner())
-            .clone()
+        self.inner.backups.lock().clone()
     }
 
     /// Returns the state of the scheduled backups on all reachable nodes that have a schedule.

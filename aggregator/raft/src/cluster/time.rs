@@ -1,9 +1,9 @@
 //! Reads the wall clocks of the members, and keeps the cluster's [time](crate::clock) by them.
 
 use std::collections::BTreeMap;
-use std::sync::{MutexGuard, PoisonError};
 use std::time::Instant;
 
+use parking_lot::MutexGuard;
 use tiercel_state::{State, UnixMillis};
 
 use crate::clock::{Clock, STEP_MS_MAX, wall_clock};
@@ -88,7 +88,6 @@ impl Cluster {
     }
 
     pub(crate) fn clock(&self) -> MutexGuard<'_, Clock> {
-        let clock = self.inner.clock.lock();
-        clock.unwrap_or_else(PoisonError::into_inner)
+        self.inner.clock.lock()
     }
 }

@@ -1,7 +1,6 @@
 //! The components of this node that concern Raft, the machine and the time. Readiness, `doctor`, the
 //! web UI and alerts only show their states.
 
-use std::sync::PoisonError;
 use std::time::{Duration, Instant};
 
 use humantime::format_duration;
@@ -95,8 +94,7 @@ impl Cluster {
 
     /// Returns for how long entries have been waiting without any of them being applied.
     fn time_without_commit(&self, status: &ClusterStatus) -> Duration {
-        let waiting = self.inner.waiting_since.lock();
-        let mut waiting = waiting.unwrap_or_else(PoisonError::into_inner);
+        let mut waiting = self.inner.waiting_since.lock();
 
         *waiting = match *waiting {
             _ if status.last_log_index <= status.applied_index => None,

@@ -5,7 +5,6 @@
 //! member claims the export when it is scraped, and yields if another member has an older claim.
 
 use std::collections::BTreeMap;
-use std::sync::{MutexGuard, PoisonError};
 use std::time::Duration;
 
 use tiercel_state::UnixMillis;
@@ -37,7 +36,7 @@ impl Cluster {
         // The claim is made or renewed first, so that other members see it in their probes. It is
         // withdrawn below if this member must not export.
         let since = previous_claim.as_ref().map_or(now, |claim| claim.since);
-        *self.claim() = Some(ExporterClaim {
+        *self.inner.exporter.lock() = Some(ExporterClaim {
             target: target.to_owned(),
             since,
             renewed_at: now,
@@ -59,22 +58,17 @@ impl Cluster {
                 .last_quorum_contact_ms
                 .is_none_or(|ms| ms > ISOLATION_MAX_MS);
         if !has_oldest_claim || is_isolated {
-            *self.claim() = None;
+            *self.inner.exporter.lock() = None;
         }
         has_oldest_claim && !is_isolated
     }
 
     pub(crate) fn exporter_claim(&self) -> Option<ExporterClaim> {
-        self.claim()
-            .clone()
-            .filter(|claim| claim.renewed_at.plus(CLAIM_TIMEOUT) > wall_clock())
-    }
-
-    fn claim(&self) -> MutexGuard<'_, Option<ExporterClaim>> {
         self.inner
             .exporter
             .lock()
-            .unwrap_or_else(PoisonError::into_inner)
+            .clone()
+            .filter(|claim| claim.renewed_at.plus(CLAIM_TIMEOUT) > wall_clock())
     }
 }
 

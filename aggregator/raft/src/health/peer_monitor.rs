@@ -2,7 +2,7 @@
 //! this node is still a member.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use crate::cluster::Cluster;
@@ -50,8 +50,7 @@ impl PeerMonitor {
                 Some(objection) => Some(objection),
                 None => self.find_lost_entries(&round).await,
             };
-            let statuses = inner.peer_statuses.lock();
-            *statuses.unwrap_or_else(PoisonError::into_inner) = round;
+            *inner.peer_statuses.lock() = round;
 
             // A rejected node must not vote while its process stops.
             self.is_known.send_replace(objection.is_none());
@@ -73,8 +72,7 @@ impl PeerMonitor {
 
     /// Remembers how far the other members have come, for [`PeerInfo::requester_had_index`].
     fn record_applied(&self, responses: &BTreeMap<NodeId, PeerStatus>) {
-        let applied = self.cluster.inner.applied_by_peers.lock();
-        let mut applied = applied.unwrap_or_else(PoisonError::into_inner);
+        let mut applied = self.cluster.inner.applied_by_peers.lock();
 
         applied.retain(|node, _| responses.contains_key(node));
         for peer in self.fellow_members(responses) {

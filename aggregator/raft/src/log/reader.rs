@@ -2,13 +2,14 @@
 
 use std::fmt::Debug;
 use std::ops::{Bound, RangeBounds, RangeInclusive};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use openraft::{OptionalSend, RaftLogReader, StorageIOError};
+use parking_lot::Mutex;
 
 use super::error::LogError;
 use super::tables::Tables;
-use super::tail::{Tail, lock};
+use super::tail::Tail;
 use crate::blocking::blocking;
 use crate::protocol::types::{Entry, LogId, StorageError, TypeConfig};
 
@@ -27,7 +28,7 @@ impl LogReader {
     /// Returns the log ID of the entry at `index`. Of the purged entries, only the last one still
     /// has a log ID.
     pub(super) async fn log_id_at(&self, index: u64) -> Result<Option<LogId>, StorageError> {
-        let purged = lock(&self.tail).purged();
+        let purged = self.tail.lock().purged();
         if purged.is_some_and(|purged| purged.index == index) {
             return Ok(purged);
         }
@@ -77,7 +78,7 @@ impl LogReader {
 
     /// Returns whether the first entries of a range are in the file or in memory.
     fn locate(&self, start: u64, end: u64) -> Part {
-        let tail = lock(&self.tail);
+        let tail = self.tail.lock();
         let end = end.min(tail.last().map_or(0, |last| last.index + 1));
         let in_file_end = tail.first_cached().unwrap_or(end).min(end);
         if start < in_file_end {
@@ -94,7 +95,7 @@ impl LogReader {
         bytes_max: usize,
     ) -> Result<Option<Vec<Entry>>, StorageError> {
         match part {
-            Part::InMemory { start, end } => Ok(lock(&self.tail).read(*start, *end, bytes_max)),
+            Part::InMemory { start, end } => Ok(self.tail.lock().read(*start, *end, bytes_max)),
             Part::InFile(indexes) => {
                 let tables = self.tables.clone();
                 let indexes = indexes.clone();

@@ -2,19 +2,20 @@
 
 use std::io;
 use std::path::Path;
+use std::sync::Arc;
 use std::sync::mpsc::{SyncSender, TrySendError, sync_channel};
-use std::sync::{Arc, Mutex, MutexGuard};
 use std::thread::JoinHandle;
 
 use openraft::storage::{LogFlushed, RaftLogStorage};
 use openraft::{LogState, OptionalSend, StorageIOError};
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::oneshot;
 use uuid::Uuid;
 
 use super::error::LogError;
 use super::reader::LogReader;
 use super::tables::{LogOwner, Tables, encode_entry, entry_format};
-use super::tail::{Tail, lock};
+use super::tail::Tail;
 use super::write_marker::path_of as marker_path;
 use super::write_stats::{WriteRecorder, WriteStats};
 use super::writer::{Done, Job, Writer};
@@ -128,10 +129,7 @@ impl LogStore {
             .name("raft-log".to_owned())
             .spawn(move || writer.run())
             .map_err(|source| LogError::StartWriter { source })?;
-        *self
-            .writer
-            .lock()
-            .unwrap_or_else(|poisoned| poisoned.into_inner()) = Some(thread);
+        *self.writer.lock() = Some(thread);
         Ok(self)
     }
 
@@ -179,11 +177,7 @@ impl LogStore {
     /// Writes all pending jobs and waits until the writer thread has ended.
     pub(crate) async fn close(&self) -> Result<(), LogError> {
         let written = self.write(|done| Job::Close { done }).await;
-        let writer = self
-            .writer
-            .lock()
-            .unwrap_or_else(|poisoned| poisoned.into_inner())
-            .take();
+        let writer = self.writer.lock().take();
         if let Some(writer) = writer {
             let joined = tokio::task::spawn_blocking(move || writer.join()).await;
             return written.and(joined.ok().and_then(Result::ok).ok_or(LogError::Stopped));
@@ -192,7 +186,7 @@ impl LogStore {
     }
 
     fn tail(&self) -> MutexGuard<'_, Tail> {
-        lock(&self.reader.tail)
+        self.reader.tail.lock()
     }
 
     async fn write(&self, job: impl FnOnce(Done) -> Job) -> Result<(), LogError> {

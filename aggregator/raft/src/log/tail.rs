@@ -1,7 +1,6 @@
 //! The latest log entries in memory, where they can be read before they are durable.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::sync::{Mutex, MutexGuard};
 
 use super::tables::Found;
 use crate::protocol::types::{Entry, LogId};
@@ -188,12 +187,6 @@ impl Tail {
             self.cached_bytes -= self.size(index);
         }
     }
-}
-
-/// Locks the tail. A poisoned lock is ignored, because the tail is consistent after each of its
-/// methods.
-pub(super) fn lock(tail: &Mutex<Tail>) -> MutexGuard<'_, Tail> {
-    tail.lock().unwrap_or_else(|poisoned| poisoned.into_inner())
 }
 
 fn next_index(after: Option<LogId>) -> u64 {

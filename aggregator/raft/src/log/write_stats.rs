@@ -1,8 +1,9 @@
 //! Statistics of the time that the disk needs to make log entries durable. Every ack waits for it.
 
 use std::collections::VecDeque;
-use std::sync::Mutex;
 use std::time::Duration;
+
+use parking_lot::Mutex;
 
 use crate::protocol::peer_info::FsyncTimes;
 
@@ -36,10 +37,7 @@ pub(crate) struct WriteRecorder(Mutex<(WriteStats, VecDeque<Duration>)>);
 
 impl WriteRecorder {
     pub(super) fn count(&self, took: Duration) {
-        let mut counted = self
-            .0
-            .lock()
-            .unwrap_or_else(|poisoned| poisoned.into_inner());
+        let mut counted = self.0.lock();
         let (stats, recent) = &mut *counted;
         stats.writes += 1;
         stats.seconds_total += took.as_secs_f64();
@@ -54,11 +52,7 @@ impl WriteRecorder {
     }
 
     pub(crate) fn stats(&self) -> WriteStats {
-        let (stats, recent) = self
-            .0
-            .lock()
-            .unwrap_or_else(|poisoned| poisoned.into_inner())
-            .clone();
+        let (stats, recent) = self.0.lock().clone();
         let mut recent = Vec::from(recent);
         recent.sort_unstable();
         WriteStats {

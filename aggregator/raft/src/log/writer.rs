@@ -2,17 +2,18 @@
 //! result to the callers.
 
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::sync::mpsc::Receiver;
-use std::sync::{Arc, Mutex};
 use std::time::Instant;
 
 use openraft::storage::LogFlushed;
+use parking_lot::Mutex;
 use tokio::sync::oneshot;
 use tracing::{error, info};
 
 use super::error::LogError;
 use super::tables::{Tables, Transaction};
-use super::tail::{Tail, lock};
+use super::tail::Tail;
 use super::write_stats::WriteRecorder;
 use crate::protocol::types::{LogId, TypeConfig, Vote};
 
@@ -173,7 +174,7 @@ impl Writer {
     fn reply(&self, pending: PendingReplies, result: Result<(), LogError>) {
         let durable_through = pending.appends.iter().filter_map(|(_, last)| *last).max();
         if let (Ok(()), Some(through)) = (&result, durable_through) {
-            lock(&self.tail).set_durable(through);
+            self.tail.lock().set_durable(through);
         }
 
         for (flushed, _) in pending.appends {

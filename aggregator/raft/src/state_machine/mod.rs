@@ -4,11 +4,12 @@
 pub(crate) mod snapshot;
 pub(crate) mod state_checksum;
 
-use std::sync::{Arc, RwLock, RwLockReadGuard, RwLockWriteGuard};
+use std::sync::Arc;
 use std::time::Duration;
 
 use openraft::storage::RaftStateMachine;
 use openraft::{AnyError, EntryPayload, OptionalSend, RaftSnapshotBuilder, StorageIOError};
+use parking_lot::{RwLock, RwLockReadGuard, RwLockWriteGuard};
 use tiercel_proto::error::Chain;
 use tiercel_state::{AlertSink, ArchiveCursor, Command, Effect, Record, Reply, State};
 use tokio::sync::watch;
@@ -52,9 +53,7 @@ pub struct SharedState {
 
 impl SharedState {
     pub fn read(&self) -> RwLockReadGuard<'_, Applied> {
-        self.applied
-            .read()
-            .unwrap_or_else(|poisoned| poisoned.into_inner())
+        self.applied.read()
     }
 
     /// Returns a consistent copy of the applied state, with the metadata for a snapshot.
@@ -100,9 +99,7 @@ impl SharedState {
     }
 
     fn write(&self) -> RwLockWriteGuard<'_, Applied> {
-        self.applied
-            .write()
-            .unwrap_or_else(|poisoned| poisoned.into_inner())
+        self.applied.write()
     }
 }
 
@@ -378,10 +375,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
     }
 
     async fn get_current_snapshot(&mut self) -> Result<Option<Snapshot>, StorageError> {
-        let current = self
-            .current
-            .read()
-            .unwrap_or_else(|poisoned| poisoned.into_inner());
+        let current = self.current.read();
         Ok(current.as_ref().map(|(meta, file)| Snapshot {
             meta: meta.clone(),
             snapshot: Box::new(file.clone()),
@@ -429,9 +423,7 @@ fn described(error: &SnapshotError) -> AnyError {
 }
 
 fn replace_if_newer(current: &RwLock<Current>, meta: &SnapshotMeta, file: &SnapshotFile) {
-    let mut current = current
-        .write()
-        .unwrap_or_else(|poisoned| poisoned.into_inner());
+    let mut current = current.write();
     if current
         .as_ref()
         .is_none_or(|(known, _)| known.last_log_id <= meta.last_log_id)

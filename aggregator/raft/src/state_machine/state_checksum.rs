@@ -10,8 +10,10 @@ use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, OnceLock};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
+
+use parking_lot::Mutex;
 
 use crate::blocking::blocking;
 use crate::protocol::peer_info::StateChecksum;
@@ -79,12 +81,7 @@ impl DivergenceMonitor {
 
     /// Returns the latest checksums, the oldest first.
     pub(crate) fn checksums(&self) -> Vec<StateChecksum> {
-        self.checksums
-            .lock()
-            .unwrap_or_else(|poisoned| poisoned.into_inner())
-            .iter()
-            .cloned()
-            .collect()
+        self.checksums.lock().iter().cloned().collect()
     }
 
     /// Computes the checksum of a state in the background. Skips it if the previous computation is
@@ -106,10 +103,7 @@ impl DivergenceMonitor {
     }
 
     fn remember(&self, checksum: StateChecksum) {
-        let mut known = self
-            .checksums
-            .lock()
-            .unwrap_or_else(|poisoned| poisoned.into_inner());
+        let mut known = self.checksums.lock();
         known.push_back(checksum);
         while known.len() > CHECKSUMS_KEPT {
             known.pop_front();

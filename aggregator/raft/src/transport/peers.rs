@@ -4,10 +4,11 @@
 
 use std::collections::BTreeMap;
 use std::future::Future;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use parking_lot::Mutex;
 use serde::de::DeserializeOwned;
 use tiercel_proto::error::{ErrorCode, WireError};
 use tiercel_proto::v1;
@@ -273,10 +274,7 @@ impl Peers {
         address: &str,
         traffic: Traffic,
     ) -> Result<RaftClient<Channel>, ConnectError> {
-        let mut clients = self
-            .clients
-            .lock()
-            .unwrap_or_else(|poisoned| poisoned.into_inner());
+        let mut clients = self.clients.lock();
         let key = (address.to_owned(), traffic);
         if let Some(client) = clients.get(&key) {
             return Ok(client.clone());

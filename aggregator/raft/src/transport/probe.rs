@@ -1,8 +1,10 @@
 //! Requests the status of other members.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
+
+use parking_lot::Mutex;
 
 use crate::clock::wall_clock;
 use crate::protocol::peer_info::{PeerInfo, PeerInfoRequest};

@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
 use std::marker::PhantomData;
 use std::ops::{Bound, Range, RangeBounds};
-use std::sync::{Mutex, PoisonError};
 
+use parking_lot::Mutex;
 use schemars::{JsonSchema, SchemaGenerator};
 use serde::de::{DeserializeOwned, IgnoredAny};
 use serde_saphyr::DuplicateKeyPolicy;
@@ -633,11 +633,7 @@ fn json_lines(root: &Node) -> String {
 fn keys<T: JsonSchema>() -> Vec<String> {
     static KEYS_BY_SCHEMA_ID: Mutex<BTreeMap<Cow<'static, str>, Vec<String>>> =
         Mutex::new(BTreeMap::new());
-    let cache = || {
-        KEYS_BY_SCHEMA_ID
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-    };
+    let cache = || KEYS_BY_SCHEMA_ID.lock();
 
     if let Some(keys) = cache().get(&T::schema_id()) {
         return keys.clone();

@@ -1,7 +1,8 @@
 //! Pods of this node, and the metadata that they add to containers.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::{Mutex, MutexGuard};
 use rustc_hash::FxHashMap;
 use tiercel_detection::event::KubernetesObject;
 use tokio::sync::Notify;
@@ -30,7 +31,7 @@ pub(super) struct Pods {
 
 impl SharedPods {
     pub(super) fn lock(&self) -> MutexGuard<'_, Pods> {
-        self.pods.lock().unwrap_or_else(PoisonError::into_inner)
+        self.pods.lock()
     }
 
     /// Returns a pod, its namespace and its owners.

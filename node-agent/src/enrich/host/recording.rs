@@ -2,8 +2,9 @@
 
 use std::collections::VecDeque;
 use std::net::IpAddr;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::Mutex;
 use rustc_hash::FxHashMap;
 use serde::{Deserialize, Serialize};
 use tiercel_alert::Text;
@@ -67,14 +68,11 @@ impl HostRecorder {
 impl AnswerLog {
     /// Removes and returns the answers since the previous call, in order.
     pub fn take(&self) -> Vec<Answer> {
-        std::mem::take(&mut self.0.lock().unwrap_or_else(PoisonError::into_inner))
+        std::mem::take(&mut self.0.lock())
     }
 
     fn add(&self, answer: Answer) {
-        self.0
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .push(answer);
+        self.0.lock().push(answer);
     }
 }
 

@@ -10,9 +10,10 @@ mod sockets;
 use std::cell::Cell;
 use std::net::IpAddr;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use arc_swap::ArcSwap;
+use parking_lot::Mutex;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tiercel_alert::Text;
@@ -88,7 +89,7 @@ impl OnDemandState {
 
 impl HostState for OnDemandState {
     fn resources(&self, event: &Event) -> Option<Resources> {
-        let mut latest = self.latest.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut latest = self.latest.lock();
         if let Some((number, resources)) = *latest
             && number == event.number
         {

@@ -5,10 +5,11 @@ use std::io;
 use std::io::Write;
 use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
+use parking_lot::Mutex;
 use tiercel_alert::Text;
 use tiercel_state::{ArchiveAlert, Notification};
 
@@ -42,7 +43,7 @@ impl LineFile {
         let path = Arc::clone(&self.path);
         let turn = Arc::clone(&self.turn);
         let write = tokio::task::spawn_blocking(move || {
-            let _turn = turn.lock().unwrap_or_else(|poisoned| poisoned.into_inner());
+            let _turn = turn.lock();
             append(&path, &lines)
         });
 

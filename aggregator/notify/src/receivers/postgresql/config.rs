@@ -1,8 +1,9 @@
 //! Options of `postgresql`.
 
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
+use parking_lot::Mutex;
 use schemars::JsonSchema;
 use serde::Deserialize;
 use tiercel_http_client::{OptionError, TlsOptions, read_secret};

@@ -2,11 +2,11 @@
 
 use std::fmt;
 use std::path::PathBuf;
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use anyhow::{Context as _, bail};
 use futures::future::BoxFuture;
+use parking_lot::Mutex;
 use tiercel_http_client::read_secret;
 use tiercel_state::ArchiveAlert;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
@@ -100,11 +100,7 @@ impl PostgresqlArchive {
     /// Inserts alerts, which the server gets as one JSON array. The connection is kept only after a
     /// success, so every failure leads to a new one.
     async fn store(&self, alerts: &[ArchiveAlert]) -> anyhow::Result<()> {
-        let kept = self
-            .client
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .take();
+        let kept = self.client.lock().take();
         let client = match kept.filter(|client| !client.is_closed()) {
             Some(client) => client,
             None => self.connect().await?,
@@ -128,7 +124,7 @@ impl PostgresqlArchive {
             inserted => inserted?,
         }
 
-        *self.client.lock().unwrap_or_else(PoisonError::into_inner) = Some(client);
+        *self.client.lock() = Some(client);
         Ok(())
     }
 }

@@ -55,7 +55,7 @@ impl ReceiverConfig for RedisConfig {
             database: self.database.unwrap_or_default(),
             key: self.key.unwrap_or_else(|| "falco".to_owned()),
             max_length: self.max_length.unwrap_or(MAX_LENGTH_DEFAULT),
-            connection: std::sync::Mutex::default(),
+            connection: parking_lot::Mutex::default(),
         })))
     }
 }

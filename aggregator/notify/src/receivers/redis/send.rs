@@ -2,11 +2,11 @@
 
 use std::fmt;
 use std::path::PathBuf;
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use anyhow::{Context as _, bail};
 use futures::future::BoxFuture;
+use parking_lot::Mutex;
 use tiercel_http_client::read_secret;
 use tiercel_state::ArchiveAlert;
 use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
@@ -74,11 +74,7 @@ impl RedisArchive {
 
     /// Adds alerts to the stream with the script [`ADD_ALERTS`], which skips repeated alerts.
     async fn add(&self, alerts: &[ArchiveAlert]) -> anyhow::Result<()> {
-        let kept = self
-            .connection
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .take();
+        let kept = self.connection.lock().take();
         let mut connection = match kept {
             Some(connection) => connection,
             None => self.connect().await?,
@@ -98,10 +94,7 @@ impl RedisArchive {
         command.extend(documents.iter().map(String::as_str));
         send(&mut connection, &command).await?;
 
-        *self
-            .connection
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner) = Some(connection);
+        *self.connection.lock() = Some(connection);
         Ok(())
     }
 }

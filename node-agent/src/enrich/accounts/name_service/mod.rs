@@ -8,9 +8,10 @@ pub(in crate::enrich) mod getent;
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
+use parking_lot::Mutex;
 use rustc_hash::FxHashMap;
 use tiercel_detection::event::User;
 use tracing::warn;
@@ -81,7 +82,7 @@ impl NameService {
             return None;
         }
 
-        let mut entries = self.entries();
+        let mut entries = self.entries.lock();
         if let Some(entry) = entries.get_mut(&id) {
             let is_expired = entry.expires_at.is_some_and(|at| at <= Instant::now());
             if is_expired && self.requests.try_send(id).is_ok() {
@@ -101,13 +102,14 @@ impl NameService {
 
     /// Returns an account as [`Self::find`] does, but requests no new ID.
     pub(super) fn find_known(&self, id: AccountId) -> Option<Arc<User>> {
-        let is_known = self.entries().contains_key(&id);
+        let is_known = self.entries.lock().contains_key(&id);
         if is_known { self.find(id) } else { None }
     }
 
     /// Returns whether the first answer for this ID is pending.
     pub(in crate::enrich) fn is_pending(&self, id: AccountId) -> bool {
-        self.entries()
+        self.entries
+            .lock()
             .get(&id)
             .is_some_and(|entry| !entry.has_answer)
     }
@@ -143,7 +145,7 @@ impl NameService {
     /// Stores an answer. If it has no user, an earlier name is kept, because `getent` also finds no
     /// user when its server is unreachable.
     fn store(&self, id: AccountId, user: Option<User>) {
-        let mut entries = self.entries();
+        let mut entries = self.entries.lock();
         if entries.len() > ENTRIES_MAX {
             // The full cache is emptied, except for the entries with a request in progress, which
             // have no expiry time.
@@ -168,10 +170,6 @@ impl NameService {
             has_answer: true,
             expires_at: Some(Instant::now() + lifetime),
         };
-    }
-
-    fn entries(&self) -> MutexGuard<'_, FxHashMap<AccountId, Entry>> {
-        self.entries.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

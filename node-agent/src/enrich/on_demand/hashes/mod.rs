@@ -10,10 +10,11 @@
 pub(in crate::enrich) mod file;
 
 use std::io::ErrorKind;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use crossbeam_channel::{Receiver, RecvTimeoutError, Sender, bounded};
+use parking_lot::Mutex;
 use tiercel_alert::{Text, Timestamp};
 use tiercel_detection::event::{HashedFile, Process, ProcessKey};
 
@@ -158,7 +159,7 @@ impl Hashes {
     /// missing.
     pub fn for_journal() -> Self {
         let hashes = Self::default();
-        lock(&hashes.state).purpose = Purpose::Journal;
+        hashes.state.lock().purpose = Purpose::Journal;
         hashes
     }
 
@@ -174,7 +175,7 @@ impl Hashes {
             return Sha256::Missing;
         };
 
-        let mut state = lock(&self.state);
+        let mut state = self.state.lock();
         if let Some(cached) = state.cached(run, version) {
             return cached;
         }
@@ -206,7 +207,7 @@ impl Hashes {
         let Some((_, run, version)) = identify(process, file) else {
             return Some(Sha256::Missing);
         };
-        lock(&self.state).cached(run, version)
+        self.state.lock().cached(run, version)
     }
 
     /// Queues a request, and starts a further thread if all are busy.
@@ -306,10 +307,6 @@ impl State {
     }
 }
 
-fn lock(state: &Mutex<State>) -> MutexGuard<'_, State> {
-    state.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 /// Answers one request after the other. This is the main function of each thread.
 fn serve(state: &Mutex<State>, requested: &Receiver<Request>) {
     let mut worker = None;
@@ -319,7 +316,7 @@ fn serve(state: &Mutex<State>, requested: &Receiver<Request>) {
                 let run = request.run;
                 let hash = answer(request, state, &mut worker);
 
-                let mut state = lock(state);
+                let mut state = state.lock();
                 state.unanswered -= 1;
                 state.runs.insert(run, (hash, Instant::now()));
             }
@@ -331,12 +328,12 @@ fn serve(state: &Mutex<State>, requested: &Receiver<Request>) {
 
 /// Hashes the file of a request. `idle_worker` keeps the worker of this thread between requests.
 fn answer(mut request: Request, state: &Mutex<State>, idle_worker: &mut Option<Worker>) -> Sha256 {
-    let purpose = lock(state).purpose;
+    let purpose = state.lock().purpose;
     let skipped = |result| skipped(result, purpose);
     let unavailable = |result| unavailable(result, purpose);
     {
         // Another process may have asked for the same executable while this request was waiting.
-        let mut state = lock(state);
+        let mut state = state.lock();
         if let Some(known @ Sha256::Known(_)) = state.cached(request.run, request.version) {
             return known;
         }
@@ -352,14 +349,14 @@ fn answer(mut request: Request, state: &Mutex<State>, idle_worker: &mut Option<W
     let (result, took) = match worker.call(&SHA256_OF, &request.file, TIMEOUT) {
         Ok(answered) => answered,
         Err(error) if error.kind() == ErrorKind::WouldBlock => {
-            lock(state).stuck.push((worker, request.place()));
+            state.lock().stuck.push((worker, request.place()));
             return skipped("timed_out");
         }
         Err(_) => return skipped("failed"),
     };
     *idle_worker = Some(worker);
 
-    let mut state = lock(state);
+    let mut state = state.lock();
     state.charge(took);
     match result {
         Ok(FileHash {

@@ -7,9 +7,10 @@
 mod table;
 
 use std::net::{IpAddr, ToSocketAddrs};
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError, RwLock};
+use std::sync::Arc;
 use std::time::Instant;
 
+use parking_lot::{Condvar, Mutex, RwLock};
 use tiercel_alert::Text;
 use tracing::{debug, error};
 
@@ -49,7 +50,7 @@ impl Default for HostNames {
 
 impl Drop for HostNames {
     fn drop(&mut self) {
-        self.0.state().stopped = true;
+        self.0.state.lock().stopped = true;
         self.0.changed.notify_all();
     }
 }
@@ -57,7 +58,7 @@ impl Drop for HostNames {
 impl HostNames {
     /// Sets the host names to resolve. The worker thread is started for the first one.
     pub(super) fn set(&self, names: impl IntoIterator<Item = Text>) {
-        let mut state = self.0.state();
+        let mut state = self.0.state.lock();
         state.table.set(names, self.0.started.elapsed());
         self.0.publish(&state.table);
 
@@ -77,16 +78,10 @@ impl HostNames {
 
     /// Returns the host names that currently resolve to the address.
     pub(super) fn of(&self, address: IpAddr) -> Option<Arc<[Text]>> {
-        let names = self
-            .0
-            .names
-            .read()
-            .unwrap_or_else(PoisonError::into_inner)
-            .get(&address.to_canonical())
-            .cloned();
+        let names = self.0.names.read().get(&address.to_canonical()).cloned();
 
         // Addresses expire unless they are used. If the lock is taken, a later event records a use.
-        if let Ok(mut state) = self.0.state.try_lock()
+        if let Some(mut state) = self.0.state.try_lock()
             && state.table.mark_used(self.0.started.elapsed())
         {
             self.0.changed.notify_all();
@@ -96,23 +91,19 @@ impl HostNames {
 }
 
 impl Shared {
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     fn publish(&self, table: &NameTable) {
-        *self.names.write().unwrap_or_else(PoisonError::into_inner) = table.by_address();
+        *self.names.write() = table.by_address();
     }
 
     /// Resolves each name when it is due. The lock is not held during the resolution.
     fn work(&self) {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         while !state.stopped {
             match state.table.next(self.started.elapsed()) {
                 Next::Resolve(name) => {
                     drop(state);
                     let found = resolve(&name);
-                    state = self.state();
+                    state = self.state.lock();
 
                     // `update` returns whether the addresses have changed.
                     if state.table.update(&name, found, self.started.elapsed()) {
@@ -121,15 +112,9 @@ impl Shared {
                 }
                 Next::Expired => self.publish(&state.table),
                 Next::Wait(Some(time)) => {
-                    let waited = self.changed.wait_timeout(state, time);
-                    state = waited.unwrap_or_else(PoisonError::into_inner).0;
+                    self.changed.wait_for(&mut state, time);
                 }
-                Next::Wait(None) => {
-                    state = self
-                        .changed
-                        .wait(state)
-                        .unwrap_or_else(PoisonError::into_inner)
-                }
+                Next::Wait(None) => self.changed.wait(&mut state),
             }
         }
     }
