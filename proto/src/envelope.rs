@@ -96,7 +96,20 @@ impl fmt::Display for Sequence {
 
 /// Queue of one priority class. Each lane has its own sequence, so that urgent alerts can overtake
 /// others without leaving a gap.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(
+    Debug,
+    Clone,
+    Copy,
+    PartialEq,
+    Eq,
+    PartialOrd,
+    Ord,
+    Hash,
+    Serialize,
+    Deserialize,
+    strum::IntoStaticStr,
+)]
+#[strum(serialize_all = "snake_case")]
 pub enum Lane {
     /// Critical and above: written to disk before they are sent.
     Critical = 0,
@@ -134,11 +147,7 @@ impl Lane {
 
     /// Returns the name for logs and metrics.
     pub fn name(self) -> &'static str {
-        match self {
-            Self::Critical => "critical",
-            Self::Important => "important",
-            Self::Rest => "rest",
-        }
+        self.into()
     }
 }
 

@@ -6,7 +6,8 @@ use std::fmt;
 use tonic::{Code, Status};
 
 /// Kind of an error. Programs decide by the code; the message is for people.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, strum::IntoStaticStr)]
+#[strum(serialize_all = "snake_case")]
 pub enum ErrorCode {
     /// The caller presented no valid credentials.
     Unauthenticated,
@@ -46,18 +47,7 @@ impl ErrorCode {
 
     /// The name for logs and metrics.
     pub fn name(self) -> &'static str {
-        match self {
-            Self::Unauthenticated => "unauthenticated",
-            Self::Forbidden => "forbidden",
-            Self::InvalidRequest => "invalid_request",
-            Self::NotFound => "not_found",
-            Self::Conflict => "conflict",
-            Self::NotLeader => "not_leader",
-            Self::Overloaded => "overloaded",
-            Self::Unavailable => "unavailable",
-            Self::Timeout => "timeout",
-            Self::Internal => "internal",
-        }
+        self.into()
     }
 }
 

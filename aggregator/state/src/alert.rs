@@ -25,7 +25,20 @@ pub struct Sender {
 }
 
 /// The way on which an alert arrived.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(
+    Debug,
+    Clone,
+    Copy,
+    PartialEq,
+    Eq,
+    PartialOrd,
+    Ord,
+    Hash,
+    Serialize,
+    Deserialize,
+    strum::IntoStaticStr,
+)]
+#[strum(serialize_all = "snake_case")]
 pub enum SenderKind {
     /// An agent, identified by its certificate.
     Agent,
@@ -64,11 +77,7 @@ impl Sender {
 impl SenderKind {
     /// Returns the name used in the REST API.
     pub fn name(self) -> &'static str {
-        match self {
-            Self::Agent => "agent",
-            Self::HttpInput => "http_input",
-            Self::Cluster => "cluster",
-        }
+        self.into()
     }
 }
 

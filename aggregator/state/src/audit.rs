@@ -27,7 +27,8 @@ pub struct Author {
 }
 
 /// How an author authenticated.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, strum::IntoStaticStr)]
+#[strum(serialize_all = "snake_case")]
 pub enum AuthorKind {
     /// A person or program with a client certificate.
     Certificate,
@@ -41,21 +42,14 @@ pub enum AuthorKind {
     /// A person who followed a link in a notification.
     Link,
     /// A person in PagerDuty.
+    #[strum(serialize = "pagerduty")]
     PagerDuty,
 }
 
 impl AuthorKind {
     /// Returns the name used in the REST API.
     pub fn name(self) -> &'static str {
-        match self {
-            Self::Certificate => "certificate",
-            Self::User => "user",
-            Self::Token => "token",
-            Self::Member => "member",
-            Self::Agent => "agent",
-            Self::Link => "link",
-            Self::PagerDuty => "pagerduty",
-        }
+        self.into()
     }
 }
 

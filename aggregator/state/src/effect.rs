@@ -50,8 +50,9 @@ pub struct ArchiveCursor {
 }
 
 /// The outcome of an accepted alert; each alert has exactly one.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, strum::IntoStaticStr)]
 #[serde(tag = "outcome", rename_all = "snake_case")]
+#[strum(serialize_all = "snake_case")]
 pub enum AlertOutcome {
     /// The alert triggered a notification. Receivers with too many pending notifications get it in
     /// a rate-limit summary.
@@ -95,16 +96,7 @@ pub enum AlertOutcome {
 impl AlertOutcome {
     /// Returns the name, as in the API and in metrics.
     pub fn name(&self) -> &'static str {
-        match self {
-            Self::Notified { .. } => "notified",
-            Self::Duplicate { .. } => "duplicate",
-            Self::RateLimited => "rate_limited",
-            Self::NoRoute => "no_route",
-            Self::Acknowledged { .. } => "acknowledged",
-            Self::Inhibited { .. } => "inhibited",
-            Self::Silenced { .. } => "silenced",
-            Self::Muted { .. } => "muted",
-        }
+        self.into()
     }
 }
 

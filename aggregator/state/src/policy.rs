@@ -28,7 +28,8 @@ pub(super) fn summarises(summarised: &str, rule: &str) -> bool {
 
 /// What to do with notifications that were pending in a backup. Most of them have been delivered
 /// since.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, strum::IntoStaticStr)]
+#[strum(serialize_all = "snake_case")]
 pub enum PendingPolicy {
     /// Keep them until an operator decides.
     Hold,
@@ -46,11 +47,7 @@ pub struct PendingPolicyError;
 impl PendingPolicy {
     /// Name on the command line.
     pub fn name(self) -> &'static str {
-        match self {
-            Self::Hold => "hold",
-            Self::Send => "send",
-            Self::Discard => "discard",
-        }
+        self.into()
     }
 }
 

@@ -38,7 +38,20 @@ pub struct Origin {
 #[serde(transparent)]
 pub struct OriginKey(pub u128);
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(
+    Debug,
+    Clone,
+    Copy,
+    PartialEq,
+    Eq,
+    PartialOrd,
+    Ord,
+    Hash,
+    Serialize,
+    Deserialize,
+    strum::IntoStaticStr,
+)]
+#[strum(serialize_all = "snake_case")]
 pub enum OriginKind {
     /// All logins of one user from one address. For a process below `tmux`, `screen` or
     /// `systemd --user`, the name is that program. For a login without an address, the name is the
@@ -67,17 +80,7 @@ pub enum OriginKind {
 impl OriginKind {
     /// Returns the name used in the REST API and in the field `origin.kind`.
     pub fn name(self) -> &'static str {
-        match self {
-            Self::Login => "login",
-            Self::Job => "job",
-            Self::Service => "service",
-            Self::Workload => "workload",
-            Self::Container => "container",
-            Self::KubernetesUser => "kubernetes_user",
-            Self::Host => "host",
-            Self::Component => "component",
-            Self::Overflow => "overflow",
-        }
+        self.into()
     }
 }
 

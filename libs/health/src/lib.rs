@@ -20,8 +20,11 @@ const REASON_BYTES_MAX: usize = 1024;
 
 const RECEIVER_PREFIX: &str = "receiver/";
 
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(
+    Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, strum::IntoStaticStr,
+)]
 #[serde(rename = "ComponentState", rename_all = "snake_case")]
+#[strum(serialize_all = "snake_case")]
 pub enum State {
     #[default]
     Ok,
@@ -36,11 +39,7 @@ impl State {
 
     /// Returns the name used in the REST API and in metrics.
     pub fn name(self) -> &'static str {
-        match self {
-            Self::Ok => "ok",
-            Self::Degraded => "degraded",
-            Self::Failed => "failed",
-        }
+        self.into()
     }
 }
 

@@ -44,13 +44,16 @@ pub enum Protocol {
 }
 
 /// A reason why the server has ended a connection or a request.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error, strum::IntoStaticStr)]
+#[strum(serialize_all = "snake_case")]
 pub(crate) enum Excess {
     #[error("client uses TLS, but this listener has no certificate")]
     UnexpectedTls,
     #[error("too many connections without a client certificate")]
+    #[strum(serialize = "too_many")]
     AnonymousConnections,
     #[error("too many connections with the same client certificate")]
+    #[strum(serialize = "too_many_per_certificate")]
     CertificateConnections,
     #[error("requests and unread responses occupy too much memory, and this client has the most")]
     BufferedBytes,
@@ -65,14 +68,6 @@ pub(crate) enum Excess {
 impl Excess {
     /// Returns the value of the label `reason` in metrics.
     pub(crate) fn name(self) -> &'static str {
-        match self {
-            Self::UnexpectedTls => "unexpected_tls",
-            Self::AnonymousConnections => "too_many",
-            Self::CertificateConnections => "too_many_per_certificate",
-            Self::BufferedBytes => "buffered_bytes",
-            Self::SlowHeaders => "slow_headers",
-            Self::LargeHeaders => "large_headers",
-            Self::SlowBody => "slow_body",
-        }
+        self.into()
     }
 }

@@ -19,7 +19,8 @@ pub(super) const CLIENT_HELLO_TIMEOUT: Duration = Duration::from_secs(3);
 pub(super) const SECONDS_PER_DAY: u64 = 86_400;
 
 /// Reason why a TLS handshake failed.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, strum::IntoStaticStr)]
+#[strum(serialize_all = "snake_case")]
 pub enum HandshakeError {
     /// The peer does not use TLS.
     Plaintext,
@@ -157,25 +158,7 @@ impl HandshakeError {
 
     /// Returns the label value for metrics and logs.
     pub fn name(&self) -> &'static str {
-        match self {
-            Self::Plaintext => "plaintext",
-            Self::OtherProtocol => "other_protocol",
-            Self::UnknownAuthority => "unknown_authority",
-            Self::Expired { .. } => "expired",
-            Self::NotYetValid => "not_yet_valid",
-            Self::NoCertificate => "no_certificate",
-            Self::NoIdentity(_) => "no_identity",
-            Self::UnsupportedKey(_) => "unsupported_key",
-            Self::WrongRole { .. } => "wrong_role",
-            Self::WrongTrustDomain { .. } => "wrong_trust_domain",
-            Self::WrongName(_) => "wrong_name",
-            Self::ByPeer(_) => "by_peer",
-            Self::Silent => "silent",
-            Self::Timeout => "timeout",
-            Self::TooMany => "too_many",
-            Self::Closed => "closed",
-            Self::Other(_) => "other",
-        }
+        self.into()
     }
 }
 

@@ -10,7 +10,20 @@ use x509_parser::prelude::{FromDer, GeneralName, X509Certificate, X509Version};
 const PART_BYTES_MAX: usize = 253;
 
 /// Role of a peer, which determines its permissions.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(
+    Debug,
+    Clone,
+    Copy,
+    PartialEq,
+    Eq,
+    PartialOrd,
+    Ord,
+    Hash,
+    Serialize,
+    Deserialize,
+    strum::IntoStaticStr,
+)]
+#[strum(serialize_all = "snake_case")]
 pub enum Role {
     /// Agent of a node: may send alerts.
     Agent,
@@ -25,11 +38,7 @@ impl Role {
 
     /// Returns the name used in the URI.
     pub fn name(self) -> &'static str {
-        match self {
-            Self::Agent => "agent",
-            Self::Aggregator => "aggregator",
-            Self::Client => "client",
-        }
+        self.into()
     }
 }
 
@@ -54,8 +63,20 @@ impl FromStr for Role {
 
 /// Role of an API client, which determines its permissions.
 #[derive(
-    Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize,
+    Debug,
+    Clone,
+    Copy,
+    PartialEq,
+    Eq,
+    PartialOrd,
+    Ord,
+    Hash,
+    Default,
+    Serialize,
+    Deserialize,
+    strum::IntoStaticStr,
 )]
+#[strum(serialize_all = "snake_case")]
 pub enum ClientRole {
     /// May read.
     #[default]
@@ -74,12 +95,7 @@ impl ClientRole {
 
     /// Returns the name used in the URI.
     pub fn name(self) -> &'static str {
-        match self {
-            Self::Viewer => "viewer",
-            Self::Analyst => "analyst",
-            Self::Responder => "responder",
-            Self::Admin => "admin",
-        }
+        self.into()
     }
 }
 

@@ -71,7 +71,8 @@ impl Default for RuntimeSockets {
 }
 
 /// Protocol of a socket.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, strum::IntoStaticStr)]
+#[strum(serialize_all = "snake_case")]
 pub enum Engine {
     Docker,
     Podman,
@@ -82,11 +83,7 @@ pub enum Engine {
 impl Engine {
     /// Returns the name of the protocol, as in the configuration.
     pub fn name(self) -> &'static str {
-        match self {
-            Self::Docker => "docker",
-            Self::Podman => "podman",
-            Self::Cri => "cri",
-        }
+        self.into()
     }
 
     /// Returns whether this socket may know containers of the given engine. Docker and containerd

@@ -3,7 +3,8 @@
 use tiercel_tls::ClientRole;
 
 /// What a route requires. Everything except `Public` and `Read` is in the audit log.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, strum::IntoStaticStr)]
+#[strum(serialize_all = "snake_case")]
 pub(crate) enum Permission {
     /// The route needs no authentication, as for a login.
     Public,
@@ -87,23 +88,6 @@ impl Permission {
 
     /// Returns the name for errors and for the web UI.
     pub(crate) fn name(self) -> &'static str {
-        match self {
-            Self::Public => "public",
-            Self::Read => "read",
-            Self::ManageOwnAccount => "manage_own_account",
-            Self::Silence => "silence",
-            Self::Acknowledge => "acknowledge",
-            Self::SearchActivity => "search_activity",
-            Self::Respond => "respond",
-            Self::AddAlerts => "add_alerts",
-            Self::ManageNotifications => "manage_notifications",
-            Self::ManageUsers => "manage_users",
-            Self::ManageAgents => "manage_agents",
-            Self::ManageMembers => "manage_members",
-            Self::ManageConfig => "manage_config",
-            Self::ManageRules => "manage_rules",
-            Self::Backup => "backup",
-            Self::FinalizeUpgrade => "finalize_upgrade",
-        }
+        self.into()
     }
 }

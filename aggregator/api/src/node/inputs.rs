@@ -30,7 +30,8 @@ struct Rejections {
 }
 
 /// Why the HTTP input rejected an alert.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, strum::IntoStaticStr)]
+#[strum(serialize_all = "snake_case")]
 pub enum RejectionReason {
     /// The request has no valid token.
     Token,
@@ -58,14 +59,7 @@ impl RejectionReason {
 
     /// Returns the name in logs, metrics and the REST API.
     pub fn name(self) -> &'static str {
-        match self {
-            Self::Token => "token",
-            Self::Method => "method",
-            Self::Body => "body",
-            Self::Json => "json",
-            Self::Alert => "alert",
-            Self::NotStored => "not_stored",
-        }
+        self.into()
     }
 }
 

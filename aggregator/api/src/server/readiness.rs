@@ -25,7 +25,8 @@ pub(crate) struct Check {
 }
 
 /// State of a condition.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, strum::IntoStaticStr)]
+#[strum(serialize_all = "snake_case")]
 pub(crate) enum State {
     Ok,
     /// The node can serve, but needs attention.
@@ -36,11 +37,7 @@ pub(crate) enum State {
 
 impl State {
     fn name(self) -> &'static str {
-        match self {
-            Self::Ok => "ok",
-            Self::Warn => "warn",
-            Self::Fail => "fail",
-        }
+        self.into()
     }
 }
 

@@ -6,7 +6,8 @@ use tiercel_state::{JoiningMember, State};
 use uuid::Uuid;
 
 /// Role of a node in the cluster.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, strum::IntoStaticStr)]
+#[strum(serialize_all = "snake_case")]
 pub enum Role {
     /// Appends new entries to the log and replicates them.
     Leader,
@@ -22,13 +23,7 @@ pub enum Role {
 impl Role {
     /// Returns the name for the API, logs and metrics.
     pub fn name(self) -> &'static str {
-        match self {
-            Self::Leader => "leader",
-            Self::Follower => "follower",
-            Self::Candidate => "candidate",
-            Self::Learner => "learner",
-            Self::Stopping => "stopping",
-        }
+        self.into()
     }
 }
 

@@ -77,7 +77,8 @@ impl fmt::Display for Access {
 }
 
 /// How a user logs in.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, strum::IntoStaticStr)]
+#[strum(serialize_all = "snake_case")]
 pub enum LoginMethod {
     /// The user cannot log in. Only the tokens of the user are valid.
     None,
@@ -116,12 +117,7 @@ impl fmt::Display for OidcIdentity {
 impl LoginMethod {
     /// Returns the name used in the REST API.
     pub fn name(&self) -> &'static str {
-        match self {
-            Self::None => "none",
-            Self::Password(_) => "password",
-            Self::Link { .. } => "link",
-            Self::Oidc(_) => "oidc",
-        }
+        self.into()
     }
 }
 

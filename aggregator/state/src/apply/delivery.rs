@@ -78,8 +78,9 @@ pub struct NotificationInfo {
 }
 
 /// Delivery state of a notification.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, strum::IntoStaticStr)]
 #[serde(rename_all = "snake_case")]
+#[strum(serialize_all = "snake_case")]
 pub enum NotificationState {
     /// The notification waits for its next attempt.
     Pending,
@@ -92,11 +93,7 @@ pub enum NotificationState {
 impl NotificationState {
     /// Returns the name used in the REST API.
     pub fn name(self) -> &'static str {
-        match self {
-            Self::Pending => "pending",
-            Self::Sending => "sending",
-            Self::Failed => "failed",
-        }
+        self.into()
     }
 }
 

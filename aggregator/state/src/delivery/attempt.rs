@@ -72,7 +72,20 @@ pub enum AttemptResult {
 }
 
 /// Why a notification failed.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(
+    Debug,
+    Clone,
+    Copy,
+    PartialEq,
+    Eq,
+    PartialOrd,
+    Ord,
+    Hash,
+    Serialize,
+    Deserialize,
+    strum::IntoStaticStr,
+)]
+#[strum(serialize_all = "snake_case")]
 pub enum FailureReason {
     /// The receiver rejected the notification permanently.
     Rejected,
@@ -95,11 +108,6 @@ impl FailureReason {
 
     /// Name in logs and metrics.
     pub fn name(self) -> &'static str {
-        match self {
-            Self::Rejected => "rejected",
-            Self::Expired => "expired",
-            Self::Restored => "restored",
-            Self::ResultUnknown => "result_unknown",
-        }
+        self.into()
     }
 }

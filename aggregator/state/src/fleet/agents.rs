@@ -95,7 +95,20 @@ impl Presence {
 }
 
 /// Connection state of an agent.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(
+    Debug,
+    Clone,
+    Copy,
+    PartialEq,
+    Eq,
+    PartialOrd,
+    Ord,
+    Hash,
+    Serialize,
+    Deserialize,
+    strum::IntoStaticStr,
+)]
+#[strum(serialize_all = "snake_case")]
 pub enum AgentState {
     /// No heartbeat within `agents.offline_after`.
     Offline,
@@ -113,12 +126,7 @@ impl AgentState {
 
     /// Name in metrics, JSON and logs.
     pub fn name(self) -> &'static str {
-        match self {
-            Self::Offline => "offline",
-            Self::Refused => "refused",
-            Self::Stopped => "stopped",
-            Self::Connected => "connected",
-        }
+        self.into()
     }
 }
 

@@ -63,7 +63,8 @@ pub struct Recurrence {
     pub duration_ms: u64,
 }
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, strum::IntoStaticStr)]
+#[strum(serialize_all = "snake_case")]
 pub enum SilenceState {
     /// The start time is in the future.
     Pending,
@@ -78,11 +79,7 @@ impl SilenceState {
 
     /// Name, as in Alertmanager.
     pub fn name(self) -> &'static str {
-        match self {
-            Self::Pending => "pending",
-            Self::Active => "active",
-            Self::Expired => "expired",
-        }
+        self.into()
     }
 }
 

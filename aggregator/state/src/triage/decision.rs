@@ -9,7 +9,20 @@ use crate::{Sender, UnixMillis};
 
 /// The status of an incident. The order is from the one that needs the most attention to the one
 /// that needs none.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(
+    Debug,
+    Clone,
+    Copy,
+    PartialEq,
+    Eq,
+    PartialOrd,
+    Ord,
+    Hash,
+    Serialize,
+    Deserialize,
+    strum::IntoStaticStr,
+)]
+#[strum(serialize_all = "snake_case")]
 pub enum IncidentStatus {
     Open,
     /// Somebody is working on the incident, so its known findings notify nobody.
@@ -30,12 +43,7 @@ impl IncidentStatus {
 
     /// Returns the name used in the REST API and in metrics.
     pub fn name(self) -> &'static str {
-        match self {
-            Self::Open => "open",
-            Self::Acknowledged => "acknowledged",
-            Self::Expired => "expired",
-            Self::Resolved => "resolved",
-        }
+        self.into()
     }
 
     /// Returns whether the incident has left the queue.
@@ -45,7 +53,8 @@ impl IncidentStatus {
 }
 
 /// The verdict of an analyst on a resolved incident.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, strum::IntoStaticStr)]
+#[strum(serialize_all = "snake_case")]
 pub enum Classification {
     /// An attack.
     TruePositive,
@@ -60,11 +69,7 @@ impl Classification {
 
     /// Returns the name used in the REST API.
     pub fn name(self) -> &'static str {
-        match self {
-            Self::TruePositive => "true_positive",
-            Self::Benign => "benign",
-            Self::FalsePositive => "false_positive",
-        }
+        self.into()
     }
 }
 

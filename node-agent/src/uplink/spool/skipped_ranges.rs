@@ -13,7 +13,20 @@ const RULES_MAX: usize = 64;
 const OTHER_RULES: &str = "(other)";
 
 /// Why the spool does not contain an alert.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(
+    Debug,
+    Clone,
+    Copy,
+    PartialEq,
+    Eq,
+    PartialOrd,
+    Ord,
+    Hash,
+    Serialize,
+    Deserialize,
+    strum::IntoStaticStr,
+)]
+#[strum(serialize_all = "snake_case")]
 pub enum SkipReason {
     /// The lane was full, and its oldest alerts were evicted.
     OverQuota,
@@ -38,13 +51,7 @@ impl SkipReason {
 
     /// Returns the name in the protocol and in metrics.
     pub fn name(self) -> &'static str {
-        match self {
-            Self::OverQuota => "over_quota",
-            Self::DiskFailed => "disk_failed",
-            Self::Damaged => "damaged",
-            Self::AckedByPreviousCluster => "acked_by_previous_cluster",
-            Self::AckedUnderPreviousId => "acked_under_previous_id",
-        }
+        self.into()
     }
 
     /// Whether no cluster has ever acked the alerts.
