@@ -105,7 +105,10 @@ impl Api {
             return Ok(());
         }
 
-        found.extend(self.history.backend().find(ids, filter)?);
+        let local = self.history.backend();
+        local.catch_up();
+        found.extend(local.find(ids, filter)?);
+
         let is_missing = |id: &AlertId| found.iter().all(|alert| alert.alert_id != *id);
         let missing: Vec<AlertId> = ids.iter().copied().filter(is_missing).collect();
         if !missing.is_empty() {

@@ -22,6 +22,10 @@ pub(crate) const CONGESTED_BYTES: usize = QUEUED_BYTES_MAX / 2;
 /// A writer without progress for this long has a failed disk.
 pub(crate) const STALL_MAX: Duration = Duration::from_secs(10);
 
+/// How long a search waits for queued alerts. The writer needs that long only if its disk is slow,
+/// and a slightly stale result is then more useful than none.
+const SEARCH_WAIT_MAX: Duration = Duration::from_secs(1);
+
 #[derive(Debug)]
 pub(crate) struct Queue {
     state: Mutex<QueueState>,
@@ -35,6 +39,10 @@ struct QueueState {
     bytes: usize,
     /// The position up to which the state machine has applied alerts.
     latest: ArchiveCursor,
+    /// The position up to which searches find alerts.
+    searchable: ArchiveCursor,
+    /// The latest position that a search has waited for.
+    awaited: ArchiveCursor,
     /// What the state machine has requested of the writer.
     requested: Requests,
     /// How many of these requests the writer has handled.
@@ -68,6 +76,7 @@ impl Queue {
         Self {
             state: Mutex::new(QueueState {
                 latest,
+                searchable: latest,
                 ..QueueState::default()
             }),
             changed: Condvar::new(),
@@ -119,7 +128,10 @@ impl Queue {
     /// then up to `timeout` if the queue is still empty. Urgent work ends both waits.
     pub(crate) fn take(&self, pause: Duration, timeout: Duration) -> Work {
         let is_urgent = |state: &QueueState| {
-            state.is_closed || state.requested != state.done || state.bytes >= CONGESTED_BYTES
+            state.is_closed
+                || state.requested != state.done
+                || state.awaited > state.searchable
+                || state.bytes >= CONGESTED_BYTES
         };
         let mut state = self.state.lock();
         self.wait(&mut state, pause, is_urgent);
@@ -142,18 +154,36 @@ impl Queue {
         }
     }
 
-    /// Reports that the writer has done this work, and wakes the threads that wait in `flush`.
+    /// Reports that the writer has done this work, and wakes the threads that wait for it.
     pub(crate) fn finish(&self, work: &Work) {
         let flushes = if work.is_last {
             u64::MAX
         } else {
             work.requests.flushes
         };
-        self.state.lock().done = Requests {
+        let mut state = self.state.lock();
+        state.searchable = work.latest;
+        state.done = Requests {
             flushes,
             ..work.requests
         };
         self.changed.notify_all();
+    }
+
+    /// Waits up to [`SEARCH_WAIT_MAX`] until the alerts queued so far are searchable. Doesn't wait for
+    /// a congested or stalled writer, so that a flood can't slow down every search.
+    pub(crate) fn wait_until_searchable(&self) {
+        let mut state = self.state.lock();
+        let goal = state.latest;
+        if state.searchable >= goal || state.bytes >= CONGESTED_BYTES || self.is_stalled(&state) {
+            return;
+        }
+
+        state.awaited = goal;
+        self.changed.notify_all();
+        self.wait(&mut state, SEARCH_WAIT_MAX, |state| {
+            state.searchable >= goal
+        });
     }
 
     /// Waits until all alerts that were added before are on disk. Returns false if the writer has

@@ -40,6 +40,10 @@ impl Backend for Store {
         &PERMITS
     }
 
+    fn catch_up(&self) {
+        self.queue.wait_until_searchable();
+    }
+
     fn query(&self, query: &Query) -> Result<Page, HistoryError> {
         self.page(query, PAGE_TIME_MAX)
     }

@@ -16,8 +16,7 @@ const STEP_ROWS: usize = 256;
 /// How often an idle writer applies the retention.
 const IDLE_WAIT: Duration = Duration::from_secs(1);
 
-/// Pause between two rounds, which saves a wake-up for each log entry. Alerts appear in searches
-/// this much later.
+/// Pause between two rounds, which saves a wake-up for each log entry. A search cuts it short.
 const ROUND_PAUSE: Duration = Duration::from_millis(50);
 
 /// Delay after a failed write.

@@ -305,8 +305,6 @@ fn user_with_a_scope_learns_nothing_outside_of_it() {
             "/incidents/{}",
             list["incidents"][0]["id"].as_str().unwrap()
         );
-        let history = fleet.bench.node(1).history.clone().unwrap();
-        assert!(tiercel_state::AlertSink::flush(&*history));
 
         let answers = [
             matches_in(&["shop", "bank"]),

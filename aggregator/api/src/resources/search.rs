@@ -74,6 +74,7 @@ pub(crate) async fn run_in<T: Send + 'static>(
     let search = move || {
         // A cancelled search keeps its permit until it has stopped.
         let _permit = permit;
+        backend.catch_up();
         search(&*backend, &query)
     };
     Ok(spawn_blocking(search).await.map_err(|_| STOPPING)??)

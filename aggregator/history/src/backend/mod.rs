@@ -40,6 +40,10 @@ pub trait Backend: Debug + Send + Sync {
         false
     }
 
+    /// Briefly waits until the alerts that this member has applied are searchable, so that a search
+    /// right after an ack finds the alert. Does nothing for a remote database.
+    fn catch_up(&self) {}
+
     /// Returns one page of the alerts that match the query.
     fn query(&self, query: &Query) -> Result<Page, HistoryError>;
 

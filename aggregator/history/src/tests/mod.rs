@@ -1222,6 +1222,21 @@ fn full_queue_makes_the_state_machine_wait_and_drops_only_if_the_writer_has_stal
 }
 
 #[test]
+fn search_finds_an_alert_that_was_just_queued() {
+    let directory = tempfile::tempdir().unwrap();
+    let history = crate::History::open(directory.path(), Retention::default()).unwrap();
+    let backend = history.backend();
+
+    for number in 1..=20 {
+        history.store.queue.push([shell(number)].into_iter());
+        backend.catch_up();
+
+        let found = backend.find(&[alert_id(number, 0)], &Filter::default());
+        assert_eq!(found.unwrap().len(), 1, "alert {number}");
+    }
+}
+
+#[test]
 fn half_full_queue_is_congested_and_ends_the_pause_of_the_writer() {
     let directory = tempfile::tempdir().unwrap();
     let (history, _writer) = History::open_idle(directory.path(), FOREVER).unwrap();
