@@ -184,6 +184,8 @@ impl Bench {
 
     /// Starts a member with all its services, on a runtime of its own so that a test can kill it.
     async fn start_node(&mut self, id: NodeId, current: CurrentConfig) {
+        self.wait_for_history_release(id).await;
+
         // A node has a history if the test asks for one, or if an archive needs it. The history is
         // the sink that gets each accepted alert.
         let has_archive = current.get().receivers.archives().next().is_some();
@@ -309,6 +311,19 @@ impl Bench {
                 runtime: Some(runtime),
             },
         );
+    }
+
+    /// A real member releases its file locks when its process exits. Here, a stopped member holds them
+    /// until its last actor has ended.
+    async fn wait_for_history_release(&self, id: NodeId) {
+        for name in [
+            tiercel_history::DIRECTORY,
+            tiercel_history::ACTIVITY_DIRECTORY,
+        ] {
+            if let Ok(directory) = std::fs::File::open(self.data(id).join(name)) {
+                wait_until("the history lock", || directory.try_lock().ok()).await;
+            }
+        }
     }
 
     /// Adds a learner through a running node: creates a join token, joins with it and starts the
@@ -498,19 +513,28 @@ impl Bench {
         drop(self.nodes.remove(&id).unwrap());
     }
 
-    /// Shuts down a node.
+    /// Shuts down a node, and waits until it has written its history and closed its listeners.
     pub(crate) async fn stop(&mut self, id: NodeId) {
-        let node = self.nodes.remove(&id).unwrap();
+        let mut node = self.nodes.remove(&id).unwrap();
         node.stop.cancel();
         node.submitter.drain().await;
         node.dispatch.shutdown().await;
+
+        let runtime = node.runtime.take().unwrap();
         let cluster = node.cluster.clone();
-        node.runtime
-            .as_ref()
-            .unwrap()
+        runtime
             .spawn(async move { cluster.stop().await })
             .await
             .unwrap();
+
+        let history = node.history.take();
+        let exit = move || {
+            if let Some(history) = history {
+                history.close();
+            }
+            runtime.shutdown_timeout(TIMEOUT_MAX);
+        };
+        tokio::task::spawn_blocking(exit).await.unwrap();
     }
 
     /// Deletes the data of a stopped node.
