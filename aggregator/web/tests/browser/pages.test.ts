@@ -466,7 +466,7 @@ test("the page says whether a silence was created while the leader failed", asyn
 test("logging out ends the session on every member", async () => {
   const copied = await openPage(browser, 0, { storageState: await page.context().storageState() });
   await page.goto("/");
-  await page.getByText("analyst", { exact: true }).click();
+  await page.getByRole("banner").getByText("analyst", { exact: true }).click();
   await page.getByRole("button", { name: "Log out", exact: true }).click();
   await page.getByLabel("Password").waitFor();
   const statuses = members.map(async ({ url }) => {
