@@ -90,11 +90,8 @@ uplink:
     directory: /var/lib/tiercel/spool
     max_size: 512MiB                # a quarter for critical alerts, half for errors and warnings, a quarter for the
                                     # rest; the oldest alerts of a full part are evicted and counted
-  # Output for critical alerts that no aggregator acks in time. Enable one, with the keys of `outputs`.
-  fallback:
-    after: 60s                      # from 1s to 24h
-    syslog: {enabled: false}        # or stdout, file, program, http
 
+# Add `fallback_after: 60s` to one output (except grpc) to send it only the critical alerts that the cluster hasn't acked in time.
 outputs:
   stdout: {enabled: false, format: text}
   file: {enabled: false, path: /var/log/tiercel/alerts.json, format: json}    # created again after log rotation

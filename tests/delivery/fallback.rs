@@ -121,9 +121,9 @@ fn critical_alerts_go_to_fallback_output_while_cluster_is_down() {
         scope: scope.section(),
         uplink,
     };
-    let fallback = json!({ "after": "1s", "file": { "enabled": true, "path": output } });
+    let fallback = json!({ "enabled": true, "path": output, "fallback_after": "1s" });
     let agent = Agent::start_with(&scratch.join("agent"), &setup, |config| {
-        config["uplink"]["fallback"] = fallback
+        config["outputs"]["file"] = fallback
     });
     let mut agent = agent.unwrap();
     let setup = Setup {

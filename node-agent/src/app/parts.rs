@@ -339,7 +339,7 @@ fn open_uplink(config: &UplinkConfig) -> anyhow::Result<UplinkHandle> {
 }
 
 fn open_fallback(config: &FallbackConfig) -> anyhow::Result<Fallback> {
-    let output = Outputs::start_fallback(&config.output)
-        .context("failed to open the output of `uplink.fallback`")?;
+    let output =
+        Outputs::start_fallback(&config.output).context("failed to open the fallback output")?;
     Ok(Fallback::new(config.after, output, Instant::now()))
 }

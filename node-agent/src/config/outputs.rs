@@ -1,10 +1,11 @@
-//! Checks `outputs` and `uplink.fallback`.
+//! Validates the `outputs` section.
 
+use std::mem::swap;
 use std::time::Duration;
 
 use tiercel_config::{Document, Located, TimeSpan};
 
-use super::raw::{RawFallback, RawFile, RawGrpc, RawHttp, RawOutputs, RawProgram, RawServerTls};
+use super::raw::{RawFile, RawGrpc, RawHttp, RawOutputs, RawProgram, RawServerTls};
 use super::values::{address, existing_file};
 use super::{
     FallbackConfig, FileOutput, Format, GrpcOutput, HttpOutput, JsonKeys, OutputsConfig,
@@ -21,9 +22,6 @@ const TIMEOUT_DEFAULT: TimeSpan = TimeSpan(Duration::from_secs(5));
 const TIMEOUTS: std::ops::RangeInclusive<TimeSpan> =
     TimeSpan(Duration::from_millis(1))..=TimeSpan(Duration::from_secs(60));
 
-/// The default wait before the fallback output is used. It is longer than an election, a restart
-/// of the cluster or a short network failure.
-const FALLBACK_AFTER_DEFAULT: TimeSpan = TimeSpan(Duration::from_secs(60));
 const FALLBACK_AFTER: std::ops::RangeInclusive<TimeSpan> =
     TimeSpan(Duration::from_secs(1))..=TimeSpan(Duration::from_hours(24));
 
@@ -43,60 +41,54 @@ pub(super) fn outputs(raw: RawOutputs, document: &mut Document) -> OutputsConfig
     }
 }
 
-/// Checks `uplink.fallback`. Returns `None` if no output is enabled in it.
-pub(super) fn fallback(
-    raw: RawFallback,
+/// Moves the output that sets `fallback_after` out of `raw`, and validates it. Returns `None` if no
+/// enabled output sets it.
+pub(super) fn take_fallback(
+    raw: &mut RawOutputs,
     has_cluster: bool,
     document: &mut Document,
 ) -> Option<FallbackConfig> {
-    let RawFallback {
-        after,
-        stdout,
-        file,
-        syslog,
-        program,
-        http,
-    } = raw;
+    let mut delays = Vec::new();
+    let mut is_fallback = |enabled: &Option<Located<bool>>, delay: &Option<Located<TimeSpan>>| {
+        if let (None, Some(delay)) = (enabled, delay) {
+            document.error(delay, "has no effect without `enabled: true`");
+        }
 
-    // Collects the `enabled: true` keys with their positions in the file, so that an error can
-    // point to them.
-    let http_enabled = http.as_ref().and_then(|http| http.value.enabled.as_ref());
-    let others = [
-        &stdout.enabled,
-        &file.enabled,
-        &syslog.enabled,
-        &program.enabled,
-    ];
-    let switches = others.into_iter().flatten().chain(http_enabled);
-    let enabled: Vec<_> = switches.filter(|enabled| enabled.value).cloned().collect();
-
-    let after = document
-        .in_range(after, FALLBACK_AFTER, FALLBACK_AFTER_DEFAULT)
-        .0;
-
-    // The outputs are checked in the same way as the section `outputs`. gRPC cannot be the
-    // fallback.
-    let raw = RawOutputs {
-        stdout,
-        file,
-        syslog,
-        program,
-        http,
-        grpc: RawGrpc::default(),
+        let delay = delay.as_ref().filter(|_| is_on(enabled.as_ref()));
+        delays.extend(delay.cloned());
+        delay.is_some()
     };
-    let output = outputs(raw, document);
 
-    let first = enabled.first()?;
+    let mut taken = RawOutputs::default();
+    if is_fallback(&raw.stdout.enabled, &raw.stdout.fallback_after) {
+        swap(&mut raw.stdout, &mut taken.stdout);
+    }
+    if is_fallback(&raw.file.enabled, &raw.file.fallback_after) {
+        swap(&mut raw.file, &mut taken.file);
+    }
+    if is_fallback(&raw.syslog.enabled, &raw.syslog.fallback_after) {
+        swap(&mut raw.syslog, &mut taken.syslog);
+    }
+    if is_fallback(&raw.program.enabled, &raw.program.fallback_after) {
+        swap(&mut raw.program, &mut taken.program);
+    }
+    taken.http = raw
+        .http
+        .take_if(|http| is_fallback(&http.value.enabled, &http.value.fallback_after));
+
+    let (delay, extra) = delays.split_first()?;
     if !has_cluster {
-        document.error(
-            first,
-            "has no effect without `uplink.aggregators`; use `outputs`, which receive every alert",
-        );
+        document.error(delay, "has no effect without `uplink.aggregators`; remove it to send every alert to this output");
     }
-    for other in &enabled[1..] {
-        document.error(other, "only one output can be the fallback");
+    for delay in extra {
+        document.error(delay, "only one output can be the fallback");
     }
-    Some(FallbackConfig { after, output })
+
+    let after = document.in_range(Some(delay.clone()), FALLBACK_AFTER, delay.value);
+    Some(FallbackConfig {
+        after: after.0,
+        output: outputs(taken, document),
+    })
 }
 
 fn is_on(enabled: Option<&Located<bool>>) -> bool {

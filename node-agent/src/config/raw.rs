@@ -357,7 +357,6 @@ pub(super) struct RawUplink {
     pub(super) tls: Option<RawTls>,
     pub(super) join: Option<RawJoin>,
     pub(super) spool: RawSpool,
-    pub(super) fallback: RawFallback,
 }
 
 /// Gets a certificate from the cluster whenever the agent has no valid one. Alerts wait in the
@@ -394,20 +393,7 @@ pub(super) struct RawSpool {
     pub(super) max_size: Option<Located<ByteSize>>,
 }
 
-/// Local output for critical alerts that no aggregator acks in time. Enable one output.
-#[derive(Debug, Default, Deserialize, JsonSchema)]
-#[serde(deny_unknown_fields, default)]
-pub(super) struct RawFallback {
-    /// Time to wait for the ack, from 1s to 24h. Default: 60s.
-    pub(super) after: Option<Located<TimeSpan>>,
-    pub(super) stdout: RawStdout,
-    pub(super) file: RawFile,
-    pub(super) syslog: RawSyslog,
-    pub(super) program: RawProgram,
-    pub(super) http: Option<Located<RawHttp>>,
-}
-
-/// Local outputs for all alerts.
+/// Local outputs. Each receives every alert, unless it sets `fallback_after`.
 #[derive(Debug, Default, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, default)]
 pub(super) struct RawOutputs {
@@ -427,6 +413,9 @@ pub(super) struct RawStdout {
     pub(super) enabled: Option<Located<bool>>,
     /// Default: text.
     pub(super) format: Option<Format>,
+    /// Makes this the fallback output: it receives only critical alerts that the cluster hasn't
+    /// acked within this time, from 1s to 24h.
+    pub(super) fallback_after: Option<Located<TimeSpan>>,
 }
 
 /// A file that alerts are appended to. It is created again after it was moved or removed.
@@ -439,6 +428,9 @@ pub(super) struct RawFile {
     pub(super) path: Option<String>,
     /// Default: json.
     pub(super) format: Option<Format>,
+    /// Makes this the fallback output: it receives only critical alerts that the cluster hasn't
+    /// acked within this time, from 1s to 24h.
+    pub(super) fallback_after: Option<Located<TimeSpan>>,
 }
 
 /// The local syslog. The severity is the priority of the alert.
@@ -451,6 +443,9 @@ pub(super) struct RawSyslog {
     pub(super) socket: Option<PathBuf>,
     /// Default: text.
     pub(super) format: Option<Format>,
+    /// Makes this the fallback output: it receives only critical alerts that the cluster hasn't
+    /// acked within this time, from 1s to 24h.
+    pub(super) fallback_after: Option<Located<TimeSpan>>,
 }
 
 /// A shell command that receives alerts on its standard input.
@@ -467,6 +462,9 @@ pub(super) struct RawProgram {
     pub(super) timeout: Option<Located<TimeSpan>>,
     /// Default: json.
     pub(super) format: Option<Format>,
+    /// Makes this the fallback output: it receives only critical alerts that the cluster hasn't
+    /// acked within this time, from 1s to 24h.
+    pub(super) fallback_after: Option<Located<TimeSpan>>,
 }
 
 /// A server that receives each alert as a POST request.
@@ -477,6 +475,9 @@ pub(super) struct RawHttp {
     pub(super) enabled: Option<Located<bool>>,
     /// Default: json.
     pub(super) format: Option<Format>,
+    /// Makes this the fallback output: it receives only critical alerts that the cluster hasn't
+    /// acked within this time, from 1s to 24h.
+    pub(super) fallback_after: Option<Located<TimeSpan>>,
     #[serde(flatten)]
     pub(super) options: HttpOptions,
 }

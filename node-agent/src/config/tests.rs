@@ -268,7 +268,7 @@ outputs:
         ),
         (
             "outputs: {syslog: {path: /dev/log}}",
-            "expected `enabled`, `socket` or `format`",
+            "expected `enabled`, `socket`, `format` or `fallback_after`",
         ),
     ]);
 }
@@ -302,14 +302,14 @@ fn kubernetes_audit_webhook_has_the_path_of_falco() {
 
 #[test]
 fn fallback_is_one_output() {
-    // Returns an otherwise valid configuration with these keys in `uplink.fallback`.
-    let with = |fallback: &str| {
+    // Returns an otherwise valid configuration with these keys in `outputs`.
+    let with = |outputs: &str| {
         let tls = "tls: {ca_file: /dev/null, cert_file: /dev/null, key_file: /dev/null}";
-        format!("uplink: {{aggregators: [\"one:5050\"], {tls}, fallback: {{{fallback}}}}}")
+        format!("uplink: {{aggregators: [\"one:5050\"], {tls}}}\noutputs: {{{outputs}}}")
     };
     let fallback = |text: &str| parse(&with(text)).unwrap().uplink.unwrap().fallback;
 
-    // The enabled output becomes the fallback, with a default delay of one minute.
+    // The fallback output no longer receives every alert; the others still do.
     let syslog = SyslogOutput {
         socket: "/dev/log".into(),
         format: Format::Text,
@@ -322,35 +322,58 @@ fn fallback_is_one_output() {
         after: Duration::from_secs(60),
         output,
     };
-    assert_eq!(fallback("syslog: {enabled: true}"), Some(config));
-    assert_eq!(fallback("after: 5m"), None, "no output is enabled");
+    let both = "syslog: {enabled: true, fallback_after: 60s}, stdout: {enabled: true}";
+    assert_eq!(fallback(both), Some(config));
+    let outputs = parse(&with(both)).unwrap().outputs;
+    assert_eq!((outputs.syslog, outputs.stdout), (None, Some(Format::Text)));
+    assert_eq!(
+        fallback("syslog: {enabled: false, fallback_after: 5m}"),
+        None,
+        "the output is disabled"
+    );
+    let http = fallback("http: {enabled: true, url: 'http://localhost', fallback_after: 5m}");
+    assert!(http.unwrap().output.http.is_some());
 
     // A program as the fallback counts as a program that the agent starts.
     assert!(
-        !parse(&with("syslog: {enabled: true}"))
+        !parse(&with("syslog: {enabled: true, fallback_after: 1m}"))
             .unwrap()
             .starts_programs()
     );
     assert!(
-        parse(&with("program: {enabled: true, command: cat}"))
-            .unwrap()
-            .starts_programs()
+        parse(&with(
+            "program: {enabled: true, fallback_after: 1m, command: cat}"
+        ))
+        .unwrap()
+        .starts_programs()
     );
 
     // Each invalid configuration causes an error with the text next to it.
     check_errors(&[
-        (&with("after: 60"), "expected a duration such as"),
-        (&with("after: 0s"), "expected 1s to 1day, found 0s"),
         (
-            &with("stdout: {enabled: true}, syslog: {enabled: true}"),
+            &with("stdout: {enabled: true, fallback_after: 60}"),
+            "expected a duration such as",
+        ),
+        (
+            &with("stdout: {enabled: true, fallback_after: 0s}"),
+            "expected 1s to 1day, found 0s",
+        ),
+        (
+            &with(
+                "stdout: {enabled: true, fallback_after: 1m}, syslog: {enabled: true, fallback_after: 1m}",
+            ),
             "only one output can be the fallback",
         ),
         (
-            &with("file: {enabled: true}"),
+            &with("syslog: {fallback_after: 1m}"),
+            "has no effect without `enabled: true`",
+        ),
+        (
+            &with("file: {enabled: true, fallback_after: 1m}"),
             "`path` is required if the output is enabled",
         ),
         (
-            "uplink: {fallback: {stdout: {enabled: true}}}",
+            "outputs: {stdout: {enabled: true, fallback_after: 1m}}",
             "has no effect without `uplink.aggregators`",
         ),
         (

@@ -11,7 +11,7 @@ use tiercel_detection::TimeFormat;
 use tiercel_http_client::Url;
 use tiercel_proto::bundle::PublicKey;
 
-use super::outputs::{fallback, outputs};
+use super::outputs::{outputs, take_fallback};
 use super::raw::{
     RawAuditWebhook, RawCapture, RawConfig, RawContainers, RawDns, RawEventDrops, RawJournal,
     RawKubernetesApi, RawNode, RawScope, RawSource, RawTls, RawUplink,
@@ -20,8 +20,8 @@ use super::rules::rules;
 use super::values::{address, existing_file, network};
 use super::{
     BundlesConfig, CaptureConfig, CaptureSource, Config, DEFAULT_INDICATORS, DnsConfig, DropAction,
-    DropPolicy, JoinConfig, JournalConfig, KubernetesAuditConfig, Scope, SelfProtectionConfig,
-    SpoolConfig, TlsFiles, UplinkConfig, WebhookConfig, WebhookTls,
+    DropPolicy, FallbackConfig, JoinConfig, JournalConfig, KubernetesAuditConfig, Scope,
+    SelfProtectionConfig, SpoolConfig, TlsFiles, UplinkConfig, WebhookConfig, WebhookTls,
 };
 use crate::capture::CGROUP_RATE_LIMIT_DEFAULT;
 use crate::containers::{ApiServer, ContainerOptions, RuntimeSockets};
@@ -58,7 +58,7 @@ const SERVICE_ACCOUNT: &str = "/var/run/secrets/kubernetes.io/serviceaccount";
 
 /// Checks every key. Each error is reported to `document`, and the invalid value is replaced by its
 /// default, so that all errors are found in one run.
-pub(super) fn validate(raw: RawConfig, host_name: &str, document: &mut Document) -> Config {
+pub(super) fn validate(mut raw: RawConfig, host_name: &str, document: &mut Document) -> Config {
     let node_name = raw
         .node
         .name
@@ -82,7 +82,9 @@ pub(super) fn validate(raw: RawConfig, host_name: &str, document: &mut Document)
         None
     };
 
-    let uplink = uplink(raw.uplink, &node_name, document);
+    let has_cluster = !raw.uplink.aggregators.is_empty();
+    let fallback = take_fallback(&mut raw.outputs, has_cluster, document);
+    let uplink = uplink(raw.uplink, fallback, &node_name, document);
     Config {
         bundles: bundles(
             &raw.rules.public_keys,
@@ -423,7 +425,12 @@ fn https_url(text: &Located<String>, document: &mut Document) -> Option<Url> {
 }
 
 /// Checks the section `uplink`. Returns `None` if no aggregator is configured.
-fn uplink(raw: RawUplink, node_name: &str, document: &mut Document) -> Option<UplinkConfig> {
+fn uplink(
+    raw: RawUplink,
+    fallback: Option<FallbackConfig>,
+    node_name: &str,
+    document: &mut Document,
+) -> Option<UplinkConfig> {
     let join_server = raw.join.as_ref().map(|join| &join.server);
     if let Some(server) = join_server
         && raw.aggregators.is_empty()
@@ -437,7 +444,6 @@ fn uplink(raw: RawUplink, node_name: &str, document: &mut Document) -> Option<Up
             format!("expected host:port, found `{}`", address.value),
         );
     }
-    let fallback = fallback(raw.fallback, !raw.aggregators.is_empty(), document);
 
     let first = raw.aggregators.first()?;
     let Some(RawTls {
