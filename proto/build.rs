@@ -6,7 +6,6 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         "falco/version.proto",
         "tiercel/v1/alert.proto",
         "tiercel/v1/bundle.proto",
-        "tiercel/v1/exception.proto",
         "tiercel/v1/ingest.proto",
         "tiercel/v1/journal.proto",
         "tiercel/v1/raft.proto",

@@ -41,6 +41,6 @@ mod wildcard;
 pub use engine::{Engine, RuleCounter};
 pub use event::{Event, EventKind, KindSet};
 pub use example::FieldMap;
-pub use output_context::{AlertFilter, OutputContext, TimeFormat};
+pub use output_context::{OutputContext, TimeFormat};
 pub use rule::{LoadOptions, LoadReport, Matching, Rule, RuleFile, RuleSet};
 pub use search::matcher::Matcher;

@@ -54,11 +54,11 @@ pub enum BundleError {
     PublicKey,
 }
 
-/// The private key that signs bundles and exceptions.
+/// The private key that signs bundles.
 #[derive(Debug)]
 pub struct SigningKey(Ed25519KeyPair);
 
-/// The key that verifies bundles and exceptions. Its text is Base64.
+/// The key that verifies bundles. Its text is Base64.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct PublicKey([u8; 32]);
 
@@ -109,30 +109,30 @@ impl SigningKey {
         }
 
         Ok(SignedBundle {
-            signature: self.signature_of(PURPOSE, &content),
+            signature: self.signature_of(&content),
             content: content.into(),
         })
     }
 
     /// Signs some content together with the text that names its purpose.
-    pub(crate) fn signature_of(&self, purpose: &[u8], content: &[u8]) -> Bytes {
-        Bytes::copy_from_slice(self.0.sign(&[purpose, content].concat()).as_ref())
+    fn signature_of(&self, content: &[u8]) -> Bytes {
+        Bytes::copy_from_slice(self.0.sign(&[PURPOSE, content].concat()).as_ref())
     }
 }
 
 impl PublicKey {
-    pub(crate) fn from_bytes(bytes: &[u8]) -> Option<Self> {
+    fn from_bytes(bytes: &[u8]) -> Option<Self> {
         bytes.try_into().ok().map(Self)
     }
 
-    pub(crate) fn to_bytes(self) -> Bytes {
+    fn to_bytes(self) -> Bytes {
         Bytes::copy_from_slice(&self.0)
     }
 
-    /// Returns whether `signature` was made for this purpose and content with the private key that
+    /// Returns whether `signature` was made for this content with the private key that
     /// belongs to this public key.
-    pub(crate) fn has_signed(&self, purpose: &[u8], content: &[u8], signature: &[u8]) -> bool {
-        let message = [purpose, content].concat();
+    fn has_signed(&self, content: &[u8], signature: &[u8]) -> bool {
+        let message = [PURPOSE, content].concat();
         UnparsedPublicKey::new(&ED25519, self.0)
             .verify(&message, signature)
             .is_ok()
@@ -155,7 +155,7 @@ impl SignedBundle {
 
         let bundle = Bundle::decode(&*encoded).map_err(|_| BundleError::Damaged)?;
         let key = PublicKey::from_bytes(&bundle.public_key).ok_or(BundleError::Damaged)?;
-        if !key.has_signed(PURPOSE, &self.content, &self.signature) {
+        if !key.has_signed(&self.content, &self.signature) {
             return Err(BundleError::Signature);
         }
         Ok((bundle, key))

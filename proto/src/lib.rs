@@ -13,7 +13,6 @@ pub mod bundle;
 pub mod convert;
 pub mod envelope;
 pub mod error;
-pub mod exception;
 pub mod journal;
 pub mod response;
 mod truncate;

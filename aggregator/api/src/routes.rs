@@ -20,9 +20,8 @@ use crate::server::extract::Json;
 use crate::server::{openapi, readiness};
 use crate::v1::{
     action_links, activity, agent_tokens, agents, alerts, audit, bundles, cluster, conditions,
-    config, exceptions, explain, export, findings, incidents, notes, notifications, processes,
-    queue, receivers, revocations, rules, search, session, sso, status, stream, suspension, users,
-    views,
+    config, explain, export, findings, incidents, notes, notifications, processes, queue,
+    receivers, revocations, rules, search, session, sso, status, stream, suspension, users, views,
 };
 use crate::{Api, ApiError, auth};
 
@@ -342,54 +341,12 @@ fn agents() -> Vec<Endpoint> {
     ]
 }
 
-/// The endpoints for rules, exceptions and rule bundles. Each has a method, a path, a summary, the
+/// The endpoints for rules and rule bundles. Each has a method, a path, a summary, the
 /// required permission and a handler.
 fn rules() -> Vec<Endpoint> {
     vec![
         route(GET, "/rules", "List rules", Read, rules::list),
         route(GET, "/rules/{name}", "Get rule", Read, rules::show),
-        route(
-            GET,
-            "/exceptions",
-            "List exceptions",
-            Read,
-            exceptions::list,
-        ),
-        route(
-            POST,
-            "/exceptions",
-            "Propose exception",
-            Acknowledge,
-            exceptions::propose,
-        ),
-        route(
-            POST,
-            "/exceptions/preview",
-            "Preview exception",
-            Read,
-            exceptions::preview,
-        ),
-        route(
-            POST,
-            "/exceptions/{id}/accept",
-            "Accept exception",
-            ManageRules,
-            exceptions::accept,
-        ),
-        route(
-            POST,
-            "/exceptions/{id}/sign",
-            "Sign exception",
-            ManageRules,
-            exceptions::sign,
-        ),
-        route(
-            DELETE,
-            "/exceptions/{id}",
-            "Remove exception",
-            ManageRules,
-            exceptions::remove,
-        ),
         route(GET, "/rule-bundles", "List bundles", Read, bundles::list),
         route(
             POST,

@@ -1,4 +1,4 @@
-//! Sends an agent its rule bundle and its exceptions, and commits its results.
+//! Sends an agent its rule bundle, and commits its results.
 
 use std::sync::Arc;
 
@@ -42,37 +42,7 @@ impl BundleSync {
             if let Err(error) = self.sync(status.as_ref()).await {
                 tracing::debug!(agent = &*self.agent, %error, "failed to update rule bundle of agent, retrying");
             }
-            if let Some(exceptions) = status.and_then(|status| status.exceptions)
-                && let Err(error) = self.sync_exceptions(exceptions.checksum).await
-            {
-                tracing::debug!(agent = &*self.agent, %error, "failed to update exceptions of agent, retrying");
-            }
         }
-    }
-
-    /// Sends the agent its exceptions, unless it has them. `received` is the checksum of those that
-    /// it has.
-    async fn sync_exceptions(&self, received: u64) -> anyhow::Result<()> {
-        if self.changed_exceptions(received).is_none() {
-            return Ok(());
-        }
-
-        let _permit = self.permits.acquire().await?;
-        // A member that is behind the others would send an exception that was removed.
-        self.cluster.catch_up().await?;
-        match self.changed_exceptions(received) {
-            Some(exceptions) => self.send(v1::forward_response::Kind::UseExceptions(exceptions)),
-            None => Ok(()),
-        }
-    }
-
-    fn changed_exceptions(&self, received: u64) -> Option<v1::UseExceptions> {
-        let now = self.cluster.now();
-        self.cluster.read(|state| {
-            let exceptions = state.exceptions();
-            let has_changed = exceptions.checksum_for(&self.agent, now) != received;
-            has_changed.then(|| exceptions.message_for(&self.agent, now))
-        })
     }
 
     /// Sends a message to the agent, unless its session has ended.

@@ -30,9 +30,6 @@ const MISSING_MAX: usize = 32;
 const COMPONENTS_MAX: usize = 12;
 const REASON_BYTES_MAX: usize = 640;
 
-/// Limit for the exceptions that an agent names as rejected.
-const REJECTED_EXCEPTIONS_MAX: usize = 32;
-
 /// Limit for classes of dropped events. Agents have five.
 const CLASSES_MAX: usize = 8;
 
@@ -170,13 +167,6 @@ pub(super) fn report(hello: &v1::Hello, heartbeat: &v1::Heartbeat) -> AgentRepor
         .filter(|(_, state)| MISSING_STATES.contains(state))
         .map(|(name, _)| name);
 
-    // An agent that has rejected very many exceptions counts as having none.
-    let exceptions = heartbeat
-        .bundle
-        .as_ref()
-        .and_then(|bundle| bundle.exceptions.as_ref());
-    let exceptions = exceptions.filter(|status| status.rejected.len() <= REJECTED_EXCEPTIONS_MAX);
-
     AgentReport {
         version: short(&hello.agent_version),
         kernel: short(&hello.kernel_release),
@@ -208,12 +198,6 @@ pub(super) fn report(hello: &v1::Hello, heartbeat: &v1::Heartbeat) -> AgentRepor
             .collect(),
         addresses: addresses(heartbeat),
         is_kubernetes_node: hello.is_kubernetes_node,
-        exceptions_checksum: exceptions.map_or(0, |status| status.checksum),
-        rejected_exceptions: exceptions
-            .iter()
-            .flat_map(|status| &status.rejected)
-            .map(|id| short(id))
-            .collect(),
     }
 }
 

@@ -460,7 +460,6 @@ fn count(submitter: &AlertSubmitter, answer: &Answer) {
             | v1::forward_response::Kind::Members(_)
             | v1::forward_response::Kind::SendRules(_)
             | v1::forward_response::Kind::UseBundle(_)
-            | v1::forward_response::Kind::UseExceptions(_)
             | v1::forward_response::Kind::ActivityAck(_)
             | v1::forward_response::Kind::Request(_),
         )

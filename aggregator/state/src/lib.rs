@@ -78,9 +78,6 @@ pub use fleet::agents::{
     Agent, AgentChange, AgentReport, AgentState, AgentUpdate, AgentUpdates, Agents, EventRates,
     HeartbeatReport,
 };
-pub use fleet::exceptions::{
-    Exception, ExceptionChange, ExceptionField, ExceptionSignature, Exceptions, Reach,
-};
 pub use fleet::revocations::{NewRevocation, Revocation, Revocations};
 pub use fleet::rule_bundles::{
     Bundle, BundleChange, BundleReport, BundleResult, Rollout, RuleBundles, Stage,

@@ -6,8 +6,8 @@ use tiercel_proto::AlertId;
 use uuid::Uuid;
 
 use super::{
-    AccountChange, AgentTokenChange, BundleChange, Change, Decision, ExceptionChange, NewConfig,
-    NewRevocation, Note, NotificationId, RuleSet, SeenIncident, Silence, UnixMillis, View,
+    AccountChange, AgentTokenChange, BundleChange, Change, Decision, NewConfig, NewRevocation,
+    Note, NotificationId, RuleSet, SeenIncident, Silence, UnixMillis, View,
 };
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -62,10 +62,6 @@ pub enum UserAction {
     Record(Change),
     ChangeBundles(BundleChange),
     Revoke(NewRevocation),
-    ChangeException {
-        id: Text,
-        change: ExceptionChange,
-    },
     /// Advances the cluster's time to `time`, and confirms that a jump up to it is real. The clock
     /// that decides when old data is deleted then follows the jump at once.
     ConfirmTime {

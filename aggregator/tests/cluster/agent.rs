@@ -223,7 +223,6 @@ impl Agent {
                 v1::forward_response::Kind::Members(notified) => self.members = notified,
                 v1::forward_response::Kind::SendRules(_)
                 | v1::forward_response::Kind::UseBundle(_)
-                | v1::forward_response::Kind::UseExceptions(_)
                 | v1::forward_response::Kind::ActivityAck(_)
                 | v1::forward_response::Kind::Request(_) => {}
             }

@@ -32,14 +32,10 @@ pub(super) fn alerts<F: Fields>(
     context: &OutputContext,
     counters: &mut [RuleCounter],
 ) -> impl Iterator<Item = Alert> {
-    matches.into_iter().filter_map(move |found| {
+    matches.into_iter().map(move |found| {
         let Hit { rule, name, .. } = found.hit;
-        let raised = alert(&rules.rules()[rule], &names[name], values(found), context);
-        if context.excludes(&raised) {
-            return None;
-        }
         counters[rule].matches += 1;
-        Some(raised)
+        alert(&rules.rules()[rule], &names[name], values(found), context)
     })
 }
 

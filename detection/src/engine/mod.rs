@@ -416,11 +416,6 @@ impl<'a> Round<'a> {
                 }
             } else if !fired.contains(&rule) {
                 let raised = alert(&self.rules.rules()[rule], fields, Vec::new(), self.context);
-                // An excluded alert must hide neither a later rule nor another name of the file.
-                if self.context.excludes(&raised) {
-                    continue;
-                }
-
                 fired.push(rule);
                 self.counters[rule].matches += 1;
                 alerts.push(raised);

@@ -4,14 +4,7 @@ pub(crate) mod time;
 
 use std::sync::Arc;
 
-use tiercel_alert::{Alert, Text, Timestamp};
-
-/// Exceptions that are in no rule file, such as those from the cluster. They test the finished
-/// alert instead of the event.
-pub trait AlertFilter: std::fmt::Debug + Send + Sync {
-    /// Returns whether the engine must act as if the rule of this alert had not matched.
-    fn excludes(&self, alert: &Alert) -> bool;
-}
+use tiercel_alert::{Text, Timestamp};
 
 /// Data in outputs that is not part of events.
 #[derive(Debug, Clone)]
@@ -27,9 +20,6 @@ pub struct OutputContext {
     /// Whether every alert gets the fields `origin.*`, from which a cluster forms incidents.
     /// Otherwise an alert has the same fields as in Falco.
     pub adds_origin: bool,
-    /// Can exclude an alert. The engine applies the filter before it goes on to the next rule, so
-    /// that an excluded alert hides no later rule.
-    pub filter: Option<Arc<dyn AlertFilter>>,
 }
 
 impl OutputContext {
@@ -40,14 +30,7 @@ impl OutputContext {
             time_format: TimeFormat::default(),
             static_fields: Arc::default(),
             adds_origin: false,
-            filter: None,
         }
-    }
-
-    pub(crate) fn excludes(&self, alert: &Alert) -> bool {
-        self.filter
-            .as_ref()
-            .is_some_and(|filter| filter.excludes(alert))
     }
 
     pub(crate) fn static_field(&self, key: &str) -> Option<&str> {

@@ -359,7 +359,6 @@ impl Storm {
             Response::Members(_)
             | Response::SendRules(_)
             | Response::UseBundle(_)
-            | Response::UseExceptions(_)
             | Response::ActivityAck(_)
             | Response::Request(_) => {}
         }

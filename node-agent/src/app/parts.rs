@@ -8,7 +8,6 @@ use std::time::Instant;
 use anyhow::Context as _;
 use tiercel_detection::event::KindSet;
 use tiercel_detection::{OutputContext, RuleSet};
-use tiercel_proto::v1::BundleStatus;
 use tokio::sync::watch;
 use tracing::{error, info};
 
@@ -22,10 +21,7 @@ use crate::input::Input;
 use crate::journal::{self, Journal, Recorder};
 use crate::outputs::Outputs;
 use crate::respond::{self, Policies, ResponderHandle, ResponderProcess};
-use crate::rules::{
-    self, ActiveExceptions, Artifacts, Bundles, Exceptions, LoadedRules, Pulled, RuleLoader,
-    RuleWatch,
-};
+use crate::rules::{self, Artifacts, Bundles, LoadedRules, Pulled, RuleLoader, RuleWatch};
 use crate::self_protection::privileges::PrivilegedThread;
 use crate::self_protection::{FileWatch, MonitorOptions, RuleWriters, protected_paths};
 use crate::uplink::{self, Fallback, SpoolOptions, UplinkHandle};
@@ -84,8 +80,6 @@ pub(super) struct RuleSources {
     pub(super) loader: RuleLoader,
     pub(super) watch: RuleWatch,
     pub(super) bundles: Option<Bundles>,
-    /// Set once the uplink exists.
-    pub(super) exceptions: Option<Exceptions>,
     pub(super) pulled: watch::Receiver<Pulled>,
 }
 
@@ -110,7 +104,7 @@ impl Parts {
         mut privileged: Option<Privileged>,
         supervision: &mut Supervision,
     ) -> anyhow::Result<Self> {
-        let (rules, mut rule_sources) = load_rules(config)?;
+        let (rules, rule_sources) = load_rules(config)?;
         let dns_thread = privileged
             .as_mut()
             .and_then(|opened| opened.dns_thread.take());
@@ -127,12 +121,10 @@ impl Parts {
                 .watch(state)
                 .context("failed to watch the lists of indicators")?;
         }
-        let active_exceptions = ActiveExceptions::new(config.redactor.clone());
         let context = OutputContext {
             hostname: config.node_name.as_str().into(),
             time_format: config.time_format,
             adds_origin: config.uplink.is_some(),
-            filter: Some(Arc::new(active_exceptions.clone())),
             ..context
         };
 
@@ -144,17 +136,9 @@ impl Parts {
         let outputs =
             Outputs::start(&config.outputs).context("failed to open the local outputs")?;
         let uplink = config.uplink.as_ref().map(open_uplink).transpose()?;
-        if let (Some(config), Some(bundles), Some(uplink)) =
-            (&config.bundles, &rule_sources.bundles, &uplink)
-        {
-            let exceptions = Exceptions::start(config, uplink.credentials(), active_exceptions);
-            // Report the status of the bundles and of the exceptions now, so that the first
-            // heartbeat includes them.
-            uplink.bundles().report(BundleStatus {
-                exceptions: Some(exceptions.status()),
-                ..bundles.status()
-            });
-            rule_sources.exceptions = Some(exceptions);
+        if let (Some(bundles), Some(uplink)) = (&rule_sources.bundles, &uplink) {
+            // The first heartbeat must already include the bundle status.
+            uplink.bundles().report(bundles.status());
         }
 
         let journal = start_journal(config, uplink.as_ref())?;
@@ -240,7 +224,6 @@ fn load_rules(config: &Config) -> anyhow::Result<(LoadedRules, RuleSources)> {
         loader,
         watch,
         bundles,
-        exceptions: None,
         pulled,
     };
     Ok((rules, sources))

@@ -113,7 +113,6 @@ impl Running {
             loader,
             watch,
             bundles,
-            exceptions,
             pulled,
         } = rule_sources;
 
@@ -123,7 +122,6 @@ impl Running {
             config_source,
             loader,
             bundles: bundles.zip(uplink.as_ref().map(UplinkHandle::bundles)),
-            exceptions,
             pulled,
             watch,
             context,

@@ -1,10 +1,9 @@
 //! Which rules are active: reads, reloads and reports rule files, artifacts of registries, and the
-//! rule bundles and exceptions of the cluster.
+//! rule bundles of the cluster.
 
 mod artifacts;
 pub mod builtin;
 mod bundles;
-mod exceptions;
 mod express;
 mod files;
 mod inventory;
@@ -20,7 +19,6 @@ mod watch;
 
 pub use artifacts::Artifacts;
 pub use bundles::Bundles;
-pub use exceptions::{ActiveExceptions, Exceptions};
 pub use express::Express;
 pub(crate) use express::Request;
 pub(crate) use files::with_contents;

@@ -11,7 +11,6 @@ use tokio::sync::watch;
 use tracing::{debug, error, info};
 
 use super::bundles::{Bundles, Step};
-use super::exceptions::{ExceptionChanges, Exceptions};
 use super::express::Express;
 use super::files::{LoadedRules, Pulled, with_contents};
 use super::inventory::{CHANGE_KINDS, RuleChanges};
@@ -26,7 +25,6 @@ use crate::metrics::{counter, counter_with, gauge};
 use crate::uplink::BundleExchange;
 
 const CHANGED: &str = "Tiercel internal: rules changed";
-const EXCEPTIONS_CHANGED: &str = "Tiercel internal: exceptions changed";
 const RELOAD_FAILED: &str = "Tiercel internal: rules reload failed";
 const LOAD_FAILED: &str = "Tiercel internal: rules load failed";
 const PLUGIN_MISSING: &str = "Tiercel internal: plugin not supported";
@@ -38,9 +36,6 @@ const BUNDLE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The limit for the errors in one alert. The log contains all errors.
 const ERRORS_IN_ALERT_MAX: usize = 5;
-
-/// The limit for the added exceptions that one alert describes, and for the removed ones.
-const EXCEPTIONS_IN_ALERT_MAX: usize = 5;
 
 /// How long a reload waits for self-protection, which an attacker can keep busy.
 const WRITER_TIMEOUT: Duration = Duration::from_secs(2);
@@ -73,8 +68,6 @@ pub struct Reloader {
     pub loader: RuleLoader,
     /// Rules from the cluster and the connection to it, if the agent accepts them.
     pub bundles: Option<(Bundles, BundleExchange)>,
-    /// Exceptions from the cluster. They exist together with `bundles`.
-    pub exceptions: Option<Exceptions>,
     /// The rules from registries. The channel is closed when no more rules will be pulled.
     pub pulled: watch::Receiver<Pulled>,
     /// Watches the rule files. It was started before the first load, so that no change is missed.
@@ -217,8 +210,7 @@ impl Reloader {
         release_free();
     }
 
-    /// Advances the trial of a bundle, and applies the bundle and the exceptions that the cluster
-    /// wants.
+    /// Advances the trial of a bundle, and applies the bundle that the cluster wants.
     async fn update_bundle(&mut self) {
         // `express` sends requests to detection, which fail only if it has stopped. The usage is
         // the alerts, CPU time and dropped events since the previous call, and decides the trial.
@@ -230,15 +222,7 @@ impl Reloader {
         };
 
         let Step { rules, failure } = bundles.step(usage, uplink.wanted(), &mut self.loader);
-        let mut status = bundles.status();
-        let mut exception_changes = None;
-        if let Some(exceptions) = &mut self.exceptions {
-            exceptions.retry_saving();
-            exception_changes = uplink
-                .take_exceptions()
-                .map(|wanted| exceptions.replace(&wanted));
-            status.exceptions = Some(exceptions.status());
-        }
+        let status = bundles.status();
 
         // The rules come first, so that no heartbeat has the new version with the previous rules.
         let is_replaced = match rules {
@@ -247,10 +231,6 @@ impl Reloader {
         };
         publish_bundle(status.version, failure.is_some());
         uplink.report(status);
-
-        if let Some(changes) = exception_changes {
-            self.report_exception_changes(&changes).await;
-        }
 
         if is_replaced {
             count_reload("loaded", 1);
@@ -369,28 +349,6 @@ impl Reloader {
             fields.extend(writer.fields);
         }
         self.alert(CHANGED, changes.priority(), &message, fields)
-            .await;
-    }
-
-    /// Sends an alert if the exceptions have changed. It reveals an exception that has come back
-    /// with a restored backup, or from a compromised cluster.
-    async fn report_exception_changes(&self, changes: &ExceptionChanges) {
-        let ExceptionChanges { added, removed } = changes;
-        if added.is_empty() && removed.is_empty() {
-            return;
-        }
-
-        let first = |all: &[String]| all[..all.len().min(EXCEPTIONS_IN_ALERT_MAX)].join("; ");
-        let message = format!(
-            "Exceptions: {} added, {} removed.",
-            added.len(),
-            removed.len()
-        );
-        let fields = vec![
-            text("added", &first(added)),
-            text("removed", &first(removed)),
-        ];
-        self.alert(EXCEPTIONS_CHANGED, Priority::Notice, &message, fields)
             .await;
     }
 

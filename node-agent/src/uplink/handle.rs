@@ -97,11 +97,6 @@ impl UplinkHandle {
         self.bundles.clone()
     }
 
-    /// Returns the certificate of the agent, which is missing until the agent has joined.
-    pub fn credentials(&self) -> Arc<OnceLock<Credentials>> {
-        Arc::clone(&self.certificate.credentials)
-    }
-
     /// Returns the counters and the state of the connection.
     pub fn status(&self) -> UplinkStatus {
         self.status.lock().clone()

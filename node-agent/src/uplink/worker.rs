@@ -42,12 +42,11 @@ const SYNC_INTERVAL: Duration = Duration::from_millis(500);
 /// The status that the worker updates after each step.
 pub(super) type SharedStatus = Arc<Mutex<UplinkStatus>>;
 
-/// Holds the latest rule bundle and exceptions that the cluster has asked the agent to use, and the
+/// Holds the latest rule bundle that the cluster has asked the agent to use, and the
 /// status of the bundle that the agent reports back. All clones share these values.
 #[derive(Debug, Clone, Default)]
 pub struct BundleExchange {
     wanted: watch::Sender<Option<v1::UseBundle>>,
-    exceptions: watch::Sender<Option<v1::UseExceptions>>,
     status: watch::Sender<Option<v1::BundleStatus>>,
 }
 
@@ -55,11 +54,6 @@ impl BundleExchange {
     /// Returns the last message of the cluster.
     pub fn wanted(&self) -> Option<v1::UseBundle> {
         self.wanted.borrow().clone()
-    }
-
-    /// Returns the exceptions that the cluster has sent since the previous call.
-    pub fn take_exceptions(&self) -> Option<v1::UseExceptions> {
-        self.exceptions.send_replace(None)
     }
 
     /// Returns whether the active rules are those of a bundle on trial.
@@ -378,10 +372,6 @@ impl Worker {
             }
             forward_response::Kind::UseBundle(wanted) => {
                 self.bundles.wanted.send_replace(Some(wanted));
-                None
-            }
-            forward_response::Kind::UseExceptions(wanted) => {
-                self.bundles.exceptions.send_replace(Some(wanted));
                 None
             }
             forward_response::Kind::SendRules(v1::SendRules {}) => {

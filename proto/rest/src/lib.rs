@@ -21,7 +21,6 @@ mod bundles;
 mod cluster;
 mod common;
 mod config;
-mod exceptions;
 mod findings;
 mod incidents;
 mod notifications;
@@ -62,10 +61,6 @@ pub use common::{Empty, ErrorCode, ErrorDetails, ErrorResponse, Secret};
 pub use config::{
     Config, ConfigChange, ConfigQuery, ConfigVersion, ConfigVersions, NewConfig, NewSecret,
     StoredSecret,
-};
-pub use exceptions::{
-    Exception, ExceptionField, ExceptionOperator, ExceptionPreview, ExceptionSignature,
-    ExceptionState, Exceptions, NewException,
 };
 pub use findings::{
     Duplicates, Finding, FindingIncident, Findings, NewNote, NewView, Note, NoteSubjectKind, Notes,

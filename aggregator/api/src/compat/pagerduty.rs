@@ -67,7 +67,7 @@ pub(crate) async fn report(
     let decision = match text("/event/event_type") {
         "incident.acknowledged" => Decision::Acknowledge,
         // PagerDuty has no classifications. A true positive is the safe choice, because it does not
-        // suggest an exception from the rule.
+        // mark the activity as expected.
         "incident.resolved" => Decision::Resolve(Classification::TruePositive),
         _ => return Ok(Json(rest::Empty {})),
     };

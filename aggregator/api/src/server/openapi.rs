@@ -21,7 +21,6 @@ const PATH_PARAMETERS: [(&str, &str); 15] = [
     ),
     ("/clients/{name}", "Name in the client certificate."),
     ("/alerts/{id}", "ID of the alert."),
-    ("/exceptions/{id}", "ID of the exception."),
     ("/incidents/{id}", "ID of the incident."),
     ("/members/{node}", "ID of the member."),
     ("/receivers/{name}", "Name of the receiver."),

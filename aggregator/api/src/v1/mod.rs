@@ -11,7 +11,6 @@ pub(crate) mod bundles;
 pub(crate) mod cluster;
 pub(crate) mod conditions;
 pub(crate) mod config;
-pub(crate) mod exceptions;
 pub(crate) mod explain;
 pub(crate) mod export;
 pub(crate) mod findings;

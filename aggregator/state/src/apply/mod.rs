@@ -39,7 +39,6 @@ use crate::delivery::dead_letters::DeadLetters;
 use crate::delivery::outbox::Outbox;
 use crate::fleet::agent_tokens::AgentTokens;
 use crate::fleet::agents::Agents;
-use crate::fleet::exceptions::Exceptions;
 use crate::fleet::producers::{BatchError, BatchStart, Producers};
 use crate::fleet::rule_bundles::RuleBundles;
 use crate::suppress::inhibition::InhibitionSources;
@@ -79,7 +78,6 @@ pub struct State {
 
     // What people see and decide.
     pub(crate) incidents: Incidents,
-    exceptions: Exceptions,
     pub(super) notes: Notes,
     pub(super) views: Views,
 
@@ -302,10 +300,6 @@ impl State {
     /// Returns when an incident last expired without a decision.
     pub fn last_expiry_at(&self) -> Option<UnixMillis> {
         self.incidents.expired_at()
-    }
-
-    pub fn exceptions(&self) -> &Exceptions {
-        &self.exceptions
     }
 
     /// Number of the last change of a listed incident. A mere repetition of a finding does not

@@ -116,9 +116,6 @@ impl State {
             }
             UserAction::ChangeAgentToken(change) => self.agent_tokens.apply(change, now)?,
             UserAction::Revoke(revocation) => self.revoke_certificates(revocation, &author)?,
-            UserAction::ChangeException { id, change } => {
-                self.exceptions.apply(id, change, &author, now)?
-            }
             UserAction::ConfirmTime { time } => {
                 self.expiry_clock.confirm(time);
                 self.advance_time(time, effects);

@@ -208,35 +208,6 @@ fn commands() -> Vec<Command> {
         });
     }
 
-    // A proposed exception to a rule.
-    let fields = vec![ExceptionField {
-        name: "fd.name".into(),
-        operator: "=".into(),
-        values: vec!["/a".into()],
-    }];
-    let [rule, reason, author] = ["shell", "normal", ""].map(Into::into);
-    let exception = Exception {
-        rule,
-        is_correlation: false,
-        fields,
-        hosts: vec!["web-1".into()],
-        expires_at: None,
-        reason,
-        author,
-        proposed_at: at,
-        accepted_by: None,
-        signed: None,
-    };
-    let action = UserAction::ChangeException {
-        id: "e".into(),
-        change: ExceptionChange::Propose(exception),
-    };
-    let proposed = Command::UserAction {
-        at,
-        author: ada(),
-        action,
-    };
-
     // The first alert of the script began an incident.
     let incident = replay(FORMAT, scripted.clone().take(1))
         .incidents()
@@ -271,7 +242,6 @@ fn commands() -> Vec<Command> {
         token,
         unhealthy,
         nightly,
-        proposed,
     ]
     .into_iter();
     scripted
@@ -457,7 +427,6 @@ fn types() -> String {
         Stage,
         BundleResult,
         BundleChange,
-        ExceptionChange,
         UserAction
     );
     trace!(tiercel_health::State, std::net::SocketAddr);

@@ -55,10 +55,6 @@ pub struct AgentReport {
     pub addresses: Vec<Text>,
     /// Whether the agent runs on a node of the aggregators' own Kubernetes cluster.
     pub is_kubernetes_node: bool,
-    /// Identifies the exceptions that the agent has received; 0 if it has none.
-    pub exceptions_checksum: u64,
-    /// The IDs of those exceptions that are not in force on the agent.
-    pub rejected_exceptions: Vec<Text>,
 }
 
 /// A heartbeat that a member of the cluster received.
@@ -197,10 +193,6 @@ pub struct AgentUpdate {
 
 /// Kinds of changes.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[expect(
-    clippy::large_enum_variant,
-    reason = "nearly every change is a heartbeat"
-)]
 pub enum AgentChange {
     /// A heartbeat arrived. The alert is raised only if receivers were notified that the agent was
     /// gone.

@@ -1,8 +1,7 @@
-//! The agents: their state, tokens, rules, exceptions and spools.
+//! The agents: their state, tokens, rules and spools.
 
 pub(crate) mod agent_tokens;
 pub(crate) mod agents;
-pub(crate) mod exceptions;
 pub(crate) mod producers;
 pub(crate) mod revocations;
 pub(crate) mod rule_bundles;

@@ -191,56 +191,6 @@ describe.skipIf(process.env.TIERCEL_BENCH)("a day", () => {
     expect(await page.getByText(login).count()).toBe(0);
   });
 
-  test("an exception is edited and tested before it is proposed", async () => {
-    await page.goto("/?q=proc.name+%3D+ledger");
-    await page.getByRole("link", { name: "payments/ledger" }).focus();
-    await page.keyboard.press("r");
-    await page.getByLabel("As expected").check();
-    await page.getByLabel("Propose an exception").check();
-    await page
-      .getByText(
-        /Removes [\d,]+ alerts of \d+ findings? in the history. No other incident that is undecided or an attack matches/,
-      )
-      .waitFor();
-
-    // An edit that makes the exception too wide is rejected, until the user takes it back.
-    await page.getByRole("button", { name: "Edit proc.exepath" }).click();
-    await page.getByLabel("Operator for proc.exepath").selectOption("startswith");
-    await page.getByText(/It will not be proposed: .*exact path of the executable/).waitFor();
-    await page.getByLabel("Operator for proc.exepath").selectOption("=");
-    const paths = page.getByLabel("Values of proc.exepath");
-    await paths.fill(`${await paths.inputValue()}\n/opt/ledger-next`);
-
-    // An empty list of hosts must not turn into all hosts.
-    await page.getByRole("combobox", { name: "Hosts" }).selectOption("Only on some hosts");
-    const hosts = page.getByLabel("Names of the hosts");
-    const seenOn = await hosts.inputValue();
-    await hosts.fill("");
-    await page.getByText("The list of hosts is empty").waitFor();
-    await hosts.fill(`${seenOn}, spare-1`);
-    await page.getByText(/Removes [\d,]+ alerts/).waitFor();
-    await page.getByLabel("Reason").fill("The bank");
-    await checkAccessibility(page, "day-exception");
-    await page.getByRole("dialog").getByRole("button", { name: "Resolve" }).click();
-    // The dialog closes only after the exception has been proposed too.
-    await page.getByRole("dialog").waitFor({ state: "hidden" });
-    await page.getByText("Nothing needs a decision").waitFor();
-    await page.goto("/rules");
-    await page.getByText("The bank").waitFor();
-    await page.getByText(/Not in force until it is signed. For .*spare-1/).waitFor();
-    await checkAccessibility(page, "day-rules");
-    expect(ctl("rules", "exceptions", "export")).toBe("[]\n");
-    ctl(
-      "rules",
-      "exceptions",
-      "accept",
-      JSON.parse(ctl("rules", "exceptions", "list", "-ojson")).id,
-    );
-    expect(ctl("rules", "exceptions", "export")).toMatch(
-      /- rule: "Unexpected outbound connection".*->203.0.113.20:8443.*spare-1/s,
-    );
-  });
-
   test("one decision covers an incident with more findings than its page lists", async () => {
     const names = [..."ghijklmnopqrstu"].flatMap((first, _, all) =>
       all.map((second) => first + second),

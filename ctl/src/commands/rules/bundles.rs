@@ -217,7 +217,7 @@ pub(super) async fn rollback(
     })
 }
 
-pub(super) fn read_key(file: &Path) -> anyhow::Result<SigningKey> {
+fn read_key(file: &Path) -> anyhow::Result<SigningKey> {
     SigningKey::from_pem(&import::read(file)?)
         .with_context(|| format!("invalid signing key {}", file.display()))
 }

@@ -1,7 +1,6 @@
 //! `rules ...`.
 
 mod bundles;
-mod exceptions;
 mod sources;
 
 use std::path::PathBuf;
@@ -24,12 +23,7 @@ pub(crate) enum RulesCommand {
         /// Name of the rule.
         name: String,
     },
-    /// List the exceptions that analysts have proposed, and put them in force.
-    Exceptions {
-        #[command(subcommand)]
-        command: exceptions::ExceptionsCommand,
-    },
-    /// Create a key that signs rule bundles and exceptions, and print its public key.
+    /// Create a key that signs rule bundles, and print its public key.
     Keygen {
         /// File for the private key. If it exists, only its public key is printed.
         file: PathBuf,
@@ -71,7 +65,6 @@ pub(crate) async fn run(
     match command {
         RulesCommand::List => list(&client()?, output).await,
         RulesCommand::Show { name } => show(&client()?, name, output).await,
-        RulesCommand::Exceptions { command } => exceptions::run(&client()?, command, output).await,
         RulesCommand::Keygen { file } => bundles::keygen(file, output),
         RulesCommand::Push(arguments) => bundles::push(&client()?, arguments, output).await,
         RulesCommand::Status => bundles::status(&client()?, output).await,

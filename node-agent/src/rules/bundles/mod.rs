@@ -115,7 +115,7 @@ impl Bundles {
         record_trial(config, None);
     }
 
-    /// Returns the status for heartbeats, without that of the exceptions.
+    /// Returns the status for heartbeats.
     pub fn status(&self) -> BundleStatus {
         let active = self
             .trial
@@ -128,7 +128,6 @@ impl Bundles {
             received: self.received.clone(),
             on_trial: self.trial.is_some(),
             failure: self.failure.clone(),
-            exceptions: None,
         }
     }
 

@@ -1,6 +1,6 @@
 /**
  * The dialog that resolves incidents. A decision ends with its incident, so for expected activity
- * the dialog offers the two things that apply to the future: a silence and an exception.
+ * the dialog offers a silence.
  */
 import { useRef, useState } from "preact/hooks";
 import { change, changeError, RequestError, reasonOf, request, revision } from "../../api/client";
@@ -8,7 +8,6 @@ import { may } from "../../api/session";
 import type { Classification } from "../../api/types";
 import { count, visible } from "../../format";
 import { DecisionDialog, NOTE_LENGTH_MAX } from "./dialog";
-import { ExceptionOffer, type Proposals } from "./exception-offer";
 import { loadNews, type News, NewsNotice } from "./news";
 import { type OfferedSilence, SilenceOffer } from "./silence-offer";
 import { StillRunning } from "./still-running";
@@ -34,25 +33,14 @@ export function ResolveDialog(props: { subject: Subject; onClose: () => void }) 
   const createdSilences = useRef(new Set<string>()).current;
   const hasSilence = isExpected && wantsSilence;
 
-  // Each `ExceptionOffer` keeps its current proposal in `exceptions`, by the name of its rule.
-  const [exceptedRules, setExceptedRules] = useState<string[]>([]);
-  const exceptions = useRef<Proposals>(new Map()).current;
-  const toggleException = (rule: string) =>
-    setExceptedRules(
-      exceptedRules.includes(rule)
-        ? exceptedRules.filter((other) => other !== rule)
-        : [...exceptedRules, rule],
-    );
-
   // What the user has chosen was meant for fewer findings, so the user must choose again.
   const showNews = (arrived: News) => {
     setNews(arrived);
     choose(null);
     setWantsSilence(false);
-    setExceptedRules([]);
   };
 
-  // The decision comes first: if it is rejected, nothing is silenced or excepted. After a later
+  // The decision comes first: if it is rejected, nothing is silenced. After a later
   // failure the user can submit again, because repeating the decision changes nothing.
   const send = async (data: FormData) => {
     const note = String(data.get("note"));
@@ -61,12 +49,10 @@ export function ResolveDialog(props: { subject: Subject; onClose: () => void }) 
     return (
       classification !== null &&
       (await resolve(subject, { classification, note }, showNews)) &&
-      (await createSilences(hasSilence ? (silences ?? []) : [], note, createdSilences)) &&
-      (await proposeExceptions(exceptions, note))
+      (await createSilences(hasSilence ? (silences ?? []) : [], note, createdSilences))
     );
   };
 
-  const needsReason = hasSilence || (isExpected && exceptedRules.length > 0);
   const unlisted = (subject.row?.total ?? 0) - subject.incidents.length;
 
   return (
@@ -116,26 +102,11 @@ export function ResolveDialog(props: { subject: Subject; onClose: () => void }) 
             </label>
           )}
           {wantsSilence && <SilenceOffer subject={subject} onChange={setSilences} />}
-          {subject.rules.map((rule) => (
-            <div key={rule}>
-              <label class="choice-row">
-                <input
-                  type="checkbox"
-                  checked={exceptedRules.includes(rule)}
-                  onChange={() => toggleException(rule)}
-                />{" "}
-                Propose an exception{subject.rules.length > 1 && ` from "${visible(rule)}"`}
-              </label>
-              {exceptedRules.includes(rule) && (
-                <ExceptionOffer rule={rule} incidents={subject.incidents} proposals={exceptions} />
-              )}
-            </div>
-          ))}
         </div>
       )}
       <label class="field">
-        <span>{needsReason ? "Reason" : "Note (optional)"}</span>
-        <textarea name="note" rows={2} required={needsReason} maxLength={NOTE_LENGTH_MAX} />
+        <span>{hasSilence ? "Reason" : "Note (optional)"}</span>
+        <textarea name="note" rows={2} required={hasSilence} maxLength={NOTE_LENGTH_MAX} />
       </label>
     </DecisionDialog>
   );
@@ -175,19 +146,6 @@ async function createSilences(silences: OfferedSilence[], comment: string, creat
     const what = "create the silence for the resolved incident";
     if (!(await change(what, "POST", "/v2/silences", { ...silence, comment }))) return false;
     created.add(key);
-  }
-  return true;
-}
-
-/** Proposes the exceptions, and removes each from `proposals`, so that none is sent twice. */
-async function proposeExceptions(proposals: Proposals, reason: string) {
-  for (const [rule, tested] of proposals) {
-    const proposal = await tested;
-    if (!proposal) continue;
-
-    const what = "propose the exception for the resolved incident";
-    if (!(await change(what, "POST", "/v1/exceptions", { ...proposal, reason }))) return false;
-    proposals.delete(rule);
   }
   return true;
 }

@@ -70,7 +70,6 @@ function Details({ alert, navigation }: { alert: AlertType; navigation: Componen
     openDialog("note", {
       name: report?.incident.name ?? "the incident",
       incidents: [{ id: incidentId, revision: 0, last_seen: alert.received_at }],
-      rules: [alert.rule],
     });
   const silence = () => navigate(newSilenceUrl(silenceMatchers(alert)));
   const copyLink = () =>

@@ -8,14 +8,13 @@ import { count, moment, plural, visible } from "../../format";
 import { href, link, param, path, replaceParams } from "../../url";
 import { BundleDetails, BundleTable, isInUse } from "./bundles";
 import { RuleDetails } from "./details";
-import { Exceptions } from "./exceptions";
 import "./rules.css";
 
 const REFRESH_MS = 60_000;
 const BUNDLES_REFRESH_MS = 5_000;
 
 /**
- * The exceptions, bundles and rules. The side panel shows the bundle in the URL's parameter
+ * The bundles and rules. The side panel shows the bundle in the URL's parameter
  * `bundle`, or else the rule in its path.
  */
 export function RulesPage() {
@@ -34,7 +33,6 @@ export function RulesPage() {
   return (
     <div class={selected || bundle ? "split rules" : "rules"}>
       <main>
-        <Exceptions />
         {bundles.length > 0 && <BundleTable bundles={bundles} selected={bundle} />}
         <Loaded data={rules} rows={12}>
           {(value) => <RuleTable rules={value} selected={selected} mayDiffer={mayDiffer} />}
