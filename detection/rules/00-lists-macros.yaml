@@ -1,20 +1,20 @@
 # Lists and macros for the rules in this directory.
 #
 # Files are loaded in the order of their names, and later files can override earlier ones. To adapt the rules to your
-# site, do not change these files. Add a file with a later name, and append to a list or replace a macro there, for
+# site, do not change these files. Add a file with a later name, and append to a list or add an exception there, for
 # example:
 #
 #   - list: expected_outbound_networks
 #     items: ['"203.0.113.0/24"']
 #     override: {items: append}
 #
-#   - macro: allowed_sensitive_file_reader
-#     condition: (proc.name = backup-agent and proc.exepath = /opt/backup/bin/backup-agent)
-#     override: {condition: replace}
+#   - rule: Sensitive file read by unexpected program
+#     exceptions: [{name: backup, fields: proc.exepath, values: [/opt/backup/bin/backup-agent]}]
+#     override: {exceptions: append}
 #
 # 03-declarations.yaml has the lists for your automation, backups and audits.
 #
-# Macros named allowed_* and expected_* match no event by default. Replace them to define exceptions. Process names are
+# Macros named expected_* match no event by default. Replace them to define exceptions. Process names are
 # cut after 15 bytes, as in the kernel.
 
 # ---------------------------------------------------------------------------------------------------------------------

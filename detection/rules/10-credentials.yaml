@@ -1,8 +1,5 @@
 # Access to secrets: password hashes, keys, tokens.
 
-- macro: allowed_sensitive_file_reader
-  condition: (never_true)
-
 # Debian's tools for PostgreSQL are written in Perl, which reads /etc/shadow whenever root looks up an account.
 - macro: is_account_reader
   condition: >
@@ -20,8 +17,7 @@
     Password hashes, sudo policy or private keys were read by a program that neither checks logins nor manages accounts.
     Attackers do this to gain further access. Process names are accepted only for programs in directories that only root
     can write to.
-    False positives: backups and audits. Declare them as docs/tasks/automation.md describes, or add them to
-    allowed_sensitive_file_reader.
+    False positives: backups and audits. Declare them as docs/tasks/automation.md describes, or add an exception.
     What to do: check the parent processes and the login user. If a person or a script has read /etc/shadow, treat all
     its password hashes as compromised.
   condition: >
@@ -32,7 +28,6 @@
     and not is_key_reader
     and not run_by_administration and not is_backup_or_audit
     and not is_container_runtime
-    and not allowed_sensitive_file_reader
   output: Sensitive file read by unexpected program | file=%fd.name asked=%fd.nameraw user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: WARNING
   tags: [host, container, filesystem, mitre_credential_access, T1003.008, T1552.004]
@@ -62,9 +57,6 @@
       - {evt.type: openat, evt.is_open_read: true, fd.typechar: f, fd.name: /etc/hostname, proc.name: cat, proc.exepath: /usr/bin/cat}
       - {evt.type: openat, evt.is_open_read: true, evt.failed: true, fd.typechar: f, fd.name: /etc/shadow, proc.name: cat, proc.exepath: /usr/bin/cat}
 
-- macro: allowed_personal_secret_reader
-  condition: (never_true)
-
 - macro: hidden_personal_secret
   condition: >
     (fd.name glob '*/.ssh/id_*' or fd.name glob '*/.aws/credentials' or fd.name glob '*/.config/gcloud/*credentials*' or fd.name glob '*/.azure/*Token*'
@@ -81,7 +73,7 @@
     A private key, a cloud credential or a cluster configuration in a home directory was read by a shell tool or
     a program in a temporary directory, and not by the client that normally uses it. Credential stealers
     collect these files.
-    False positives: users who copy their own keys, and deployment scripts. Add them to allowed_personal_secret_reader.
+    False positives: users who copy their own keys, and deployment scripts.
     What to do: check whether the same process tree created an archive or uploaded data. If in doubt, rotate the
     credential.
   condition: >
@@ -91,7 +83,6 @@
     and not fd.name endswith .pub
     and not (fd.nameraw endswith /.netrc and proc.name in (download_tools) and is_genuine and not proc.args contains anyof (.netrc, '.{', '.['))
     and not run_by_administration and not is_backup_or_audit
-    and not allowed_personal_secret_reader
   output: Personal keys or cloud credentials read by unexpected program | file=%fd.name user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: WARNING
   tags: [host, container, filesystem, mitre_credential_access, T1552.001, T1552.004]
@@ -111,15 +102,12 @@
     .aws/credentials, .kube/config, /gcloud, 'name credentials', 'name *credentials', "*.key", "*.p12", "*.pfx", "*password"
     ]
 
-- macro: allowed_secret_search
-  condition: (never_true)
-
 - rule: Search for keys or passwords
   desc: >
     A search tool was started with the name of a key or credential file, with the header of a private key, or with
     a word such as "password" for a whole directory of the system. Attackers typically do this shortly after they gain
     access.
-    False positives: secret scanners in build pipelines, and administrators. Add them to allowed_secret_search.
+    False positives: secret scanners in build pipelines, and administrators.
     What to do: check the full command line, the parent processes and which files it could have found.
   condition: >
     program_started
@@ -132,7 +120,6 @@
                   or ((proc.name in (rg, ag, ack) or proc.args regex '(.* )?(-[a-zA-Z]*[rR]|--recursive).*')
                       and proc.args regex '.* /((etc|home|root|var|var/www|opt|srv)/?)?( .*)?' and proc.args icontains anyof (passw, secret, token)))))
     and not run_by_administration and not is_backup_or_audit
-    and not allowed_secret_search
   output: Search for keys or passwords | user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: WARNING
   tags: [host, container, process, mitre_credential_access, mitre_discovery, T1552.001, T1552.004, T1083]
@@ -151,15 +138,12 @@
       - {evt.type: execve, proc.name: find, proc.args: /var/log -name *.gz}
       - {evt.type: execve, proc.name: ssh, proc.args: -i /root/.ssh/id_rsa db-1}
 
-- macro: allowed_sensitive_link
-  condition: (never_true)
-
 - rule: Link to a sensitive file created
   desc: >
     A hard or symbolic link to a file or directory with secrets was created. Through the link, another process, a backup
     job or a web server can disclose the content without using the original path. Links to directories with
     programs or scheduled jobs are reported too, because they disguise changes.
-    False positives: image builders and tools that manage dotfiles. Add them to allowed_sensitive_link.
+    False positives: image builders and tools that manage dotfiles.
     What to do: remove the link and find out which processes read the directory that contains it.
   condition: >
     (hard_link_created or symbolic_link_created)
@@ -169,7 +153,6 @@
     and not (proc.name = systemd-tmpfile and is_genuine)
     and not (proc.program glob '/*/certbot' and is_genuine and fs.path.written pmatch (/etc/letsencrypt))
     and not is_container_runtime
-    and not allowed_sensitive_link
   output: Link to a sensitive file created | target=%fs.path.linked link=%fs.path.written call=%evt.type user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: WARNING
   tags: [host, container, filesystem, mitre_credential_access, mitre_defense_evasion, T1003.008, T1036]
@@ -183,15 +166,12 @@
       - {evt.type: linkat, fs.path.linked: /srv/data/a, fs.path.written: /srv/data/b, proc.name: ln}
       - {evt.type: linkat, fs.path.linked: /etc/shadow, fs.path.written: /etc/shadow.dpkg-tmp, proc.name: dpkg, proc.exepath: /usr/bin/dpkg}
 
-- macro: allowed_process_memory_reader
-  condition: (never_true)
-
 - rule: Memory or environment of another process read
   desc: >
     A shell tool, an interpreter or a program outside the system directories read the memory or the environment of
     another process.
     Attackers do this to obtain credentials that are not stored on disk.
-    False positives: debuggers and profilers written in scripting languages. Add them to allowed_process_memory_reader.
+    False positives: debuggers and profilers written in scripting languages.
     What to do: find the process with the PID in the file name, and treat its secrets as compromised.
   condition: >
     ((file_opened_to_read and ((fd.name endswith /mem and not evt.is_open_write = true) or fd.name endswith /environ) and fd.name regex '/proc/[0-9].*')
@@ -199,7 +179,6 @@
     and (proc.name in (offline_programs) or is_shell or is_interpreter or proc.exepath pmatch (scratch_directories) or (fd.name endswith /mem and not run_from_system_directory))
     and not run_by_administration and not is_backup_or_audit and not (proc.program = /usr/sbin/needrestart and user.uid = 0)
     and not proc.name in (ps, top)
-    and not allowed_process_memory_reader
   output: Memory or environment of another process read | file=%fd.name user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: WARNING
   tags: [host, container, filesystem, mitre_credential_access, T1003.007, T1552.007]
@@ -212,20 +191,16 @@
       - {evt.type: openat, evt.is_open_read: true, fd.typechar: f, fd.name: /proc/4242/mem, proc.name: gdb, proc.exepath: /usr/bin/gdb}
       - {evt.type: openat, evt.is_open_read: true, fd.typechar: f, fd.name: /proc/4242/status, proc.name: cat, proc.exepath: /usr/bin/cat}
 
-- macro: allowed_history_reader
-  condition: (never_true)
-
 - rule: Shell history read
   desc: >
     A search tool or another shell tool read the history of a shell. Histories contain passwords that were typed as
     arguments, and the names of other hosts.
-    False positives: people who search their own history. Add them to allowed_history_reader.
+    False positives: people who search their own history.
     What to do: check whose history it is, and where the output of the program went.
   condition: >
     file_opened_to_read and fd.name endswith _history and fd.filename in (.bash_history, .zsh_history, .sh_history)
     and (proc.name in (offline_programs, file_transfer_tools, relay_tools, logger, rg) or proc.exepath pmatch (scratch_directories))
     and not run_by_administration and not is_backup_or_audit
-    and not allowed_history_reader
   output: Shell history read | file=%fd.name user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
   priority: NOTICE
   tags: [host, container, filesystem, mitre_credential_access, T1552.003]
@@ -235,20 +210,16 @@
     quiet:
       - {evt.type: openat, evt.is_open_read: true, fd.typechar: f, fd.name: /home/ann/.bash_history, fd.filename: .bash_history, proc.name: bash}
 
-- macro: allowed_file_monitor
-  condition: (never_true)
-
 - rule: File accesses intercepted by unexpected program
   desc: >
     A shell, an interpreter or a program outside the system directories created a fanotify group. The kernel then passes
     it descriptors of the files that other processes open, so it can read secrets without opening them.
-    False positives: virus scanners and file monitors. Add them to allowed_file_monitor.
+    False positives: virus scanners and file monitors.
     What to do: list the watched files in /proc/PID/fdinfo, and treat them as disclosed.
   condition: >
     evt.type = fanotify_init and succeeded
     and (is_shell or is_interpreter or not run_from_system_directory)
     and not is_agent
-    and not allowed_file_monitor
   output: File accesses intercepted by unexpected program | user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: WARNING
   tags: [host, container, filesystem, mitre_credential_access, mitre_collection, T1005]
@@ -258,20 +229,16 @@
     quiet:
       - {evt.type: fanotify_init, proc.name: fapolicyd, proc.exepath: /usr/sbin/fapolicyd}
 
-- macro: allowed_service_token_reader
-  condition: (never_true)
-
 - rule: Kubernetes service token read by a shell tool
   desc: >
     The token that a pod uses for the Kubernetes API was read by a shell tool or a file transfer tool. Applications read
     it through their client library.
-    False positives: start scripts that call the API with curl. Add them to allowed_service_token_reader.
+    False positives: start scripts that call the API with curl.
     What to do: check the audit log of the cluster for requests with this token, and rotate it.
   condition: >
     file_opened_to_read
     and fd.name glob '*/secrets/kubernetes.io/serviceaccount/*token'
     and (proc.name in (offline_programs) or is_shell or proc.name in (file_transfer_tools))
-    and not allowed_service_token_reader
   output: Kubernetes service token read by a shell tool | file=%fd.name user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: WARNING
   tags: [container, k8s, filesystem, mitre_credential_access, T1552.001, T1528]
@@ -282,21 +249,17 @@
       - {evt.type: openat, evt.is_open_read: true, fd.typechar: f, fd.name: /run/secrets/kubernetes.io/serviceaccount/token, proc.name: coredns, container.id: 0123456789ab}
       - {evt.type: openat, evt.is_open_read: true, fd.typechar: f, fd.name: /run/secrets/kubernetes.io/serviceaccount/ca.crt, proc.name: cat, container.id: 0123456789ab}
 
-- macro: allowed_input_reader
-  condition: (never_true)
-
 - rule: Keyboard, screen or microphone read by unexpected program
   desc: >
     A script, a copying tool, a service account or a program outside the system directories opened the device of a keyboard,
     of the screen or of a microphone. It can record what people type, see and say at this machine.
-    False positives: kiosks, and programs that remap keys. Add them to allowed_input_reader.
+    False positives: kiosks, and programs that remap keys.
     What to do: end the process, find what it has written or sent, and change the passwords that were typed since it started.
   condition: >
     file_opened_to_read
     and (fd.name startswith /dev/input/event or fd.name startswith /dev/vcs or fd.name startswith /dev/fb or fd.name glob '/dev/snd/pcmC*c')
     and (is_shell or is_interpreter or proc.name in (offline_programs) or is_service_account or not run_from_system_directory)
     and not is_container_runtime
-    and not allowed_input_reader
   output: Keyboard, screen or microphone read by unexpected program | device=%fd.name user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
   priority: NOTICE
   tags: [host, container, filesystem, mitre_credential_access, mitre_collection, T1056.001, T1113, T1123]

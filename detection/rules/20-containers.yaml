@@ -1,15 +1,12 @@
 # Suspicious activity in containers, and container escapes.
 
-- macro: allowed_terminal_shell
-  condition: (never_true)
-
 - rule: Shell with a terminal in a container
   desc: >
     A shell with a terminal was started in a container. In production this is either an operator or an attacker.
-    False positives: operators (docker exec, kubectl exec) and build containers. Exclude images or namespaces in
-    allowed_terminal_shell.
+    False positives: operators (docker exec, kubectl exec) and build containers. Add an exception for their images or
+    namespaces.
     What to do: identify the user from the login user and the parent processes.
-  condition: program_started and in_container and is_shell and proc.tty != 0 and not allowed_terminal_shell
+  condition: program_started and in_container and is_shell and proc.tty != 0
   output: Shell with a terminal in a container | user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: NOTICE
   tags: [container, process, mitre_execution, T1059.004, T1609]
@@ -25,9 +22,6 @@
 - macro: first_program_of_container
   condition: (program_started and in_container and proc.vpid = 1 and not proc.exec_count > 1)
 
-- macro: allowed_privileged_container
-  condition: (never_true)
-
 # Reported by the runtime, or derived from the capabilities of the container's first process, which only privileged
 # containers have.
 - macro: is_privileged
@@ -40,9 +34,9 @@
     A container was started with the capabilities of root on the host. It can load kernel modules, mount devices and
     access the host. The rule does not depend on metadata from the container runtime: the capabilities of the first
     process are sufficient.
-    False positives: storage, network and monitoring agents. Add their images to allowed_privileged_container.
+    False positives: storage, network and monitoring agents. Add an exception for their images.
     What to do: find the manifest or the command that started the container, and the user who applied it.
-  condition: first_program_of_container and is_privileged and not is_container_runtime and not allowed_privileged_container
+  condition: first_program_of_container and is_privileged and not is_container_runtime
   output: Privileged container started | privileged=%container.privileged capabilities=%thread.cap_effective user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: NOTICE
   tags: [container, process, mitre_privilege_escalation, mitre_execution, T1610, T1611]
@@ -56,14 +50,11 @@
       - {evt.type: execve, proc.vpid: 7, proc.name: sh, container.id: 0123456789ab, container.privileged: true}
       - {evt.type: execve, proc.vpid: 1, proc.name: systemd, container.id: host, thread.cap_effective: CAP_CHOWN CAP_SYS_MODULE CAP_SYS_RAWIO CAP_SYS_ADMIN}
 
-- macro: allowed_host_path_mount
-  condition: (never_true)
-
 - rule: Container started with a sensitive host path
   desc: >
     A container was started with access to the root directory, /etc, /root, kernel control files or a runtime socket of
     the host. An attacker who controls the container controls the host.
-    False positives: node agents, including this one. Add their images to allowed_host_path_mount.
+    False positives: node agents, including this one. Add an exception for their images.
     What to do: check container.mounts in the alert, and whether a smaller or read-only mount is sufficient.
   condition: >
     first_program_of_container
@@ -71,7 +62,6 @@
          or container.mounts startswith '/root:' or container.mounts contains ',/root:' or container.mounts startswith '/proc:' or container.mounts contains ',/proc:'
          or container.mounts startswith '/var/lib/kubelet:' or container.mounts contains ',/var/lib/kubelet:' or container.mounts contains docker.sock or container.mounts contains containerd.sock
          or container.mounts contains crio.sock)
-    and not allowed_host_path_mount
   output: Container started with a sensitive host path | mounts=%container.mounts user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: NOTICE
   tags: [container, filesystem, mitre_privilege_escalation, T1610, T1611]
@@ -85,21 +75,17 @@
       - {evt.type: execve, proc.vpid: 1, proc.name: nginx, container.id: 0123456789ab}
       - {evt.type: execve, proc.vpid: 1, proc.exec_count: 2, container.id: 0123456789ab, container.mounts: '/:/host::true:rslave'}
 
-- macro: allowed_mount_in_container
-  condition: (never_true)
-
 - rule: File system mounted in a container
   desc: >
     A process in a container mounted a file system after the container was started. This requires a capability that most
     containers do not have. Attackers use it to access disks, cgroup files or /proc of the host.
-    False positives: storage drivers, image builders and systemd in containers. Add them to allowed_mount_in_container.
+    False positives: storage drivers, image builders and systemd in containers.
     What to do: check device and directory. A block device or a cgroup file system indicates an escape attempt. For
     mounts with move_mount, which newer tools use, only the command line contains device and directory.
   condition: >
     evt.type in (mount, move_mount) and succeeded and in_container
     and not is_container_runtime
     and not (proc.name in (systemd, bwrap) and is_genuine) and not is_service_launcher
-    and not allowed_mount_in_container
   output: File system mounted in a container | device=%evt.arg.dev directory=%evt.arg.dir type=%evt.arg.type flags=%evt.arg.flags user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: WARNING
   tags: [container, filesystem, mitre_privilege_escalation, T1611]
@@ -113,14 +99,11 @@
       - {evt.type: mount, evt.failed: true, evt.arg.dev: /dev/vda1, evt.arg.dir: /mnt, evt.arg.type: ext4, proc.name: mount, container.id: 0123456789ab}
       - {evt.type: mount, evt.arg.dev: /dev/vdb1, evt.arg.dir: /mnt, evt.arg.type: ext4, proc.name: mount, container.id: host}
 
-- macro: allowed_sensitive_bind_mount
-  condition: (never_true)
-
 - rule: Sensitive path mounted or covered by a mount
   desc: >
     A mount made a file of the account database, the sudo policy, the dynamic loader or the agent available at another
     path, replaced it with another file, or hid a process in /proc. Programs that rely on the path are deceived.
-    False positives: chroot builders and rescue systems. Add them to allowed_sensitive_bind_mount.
+    False positives: chroot builders and rescue systems.
     What to do: list the mounts in the mount namespace of the process, unmount it and check the original file.
   condition: >
     evt.type in (mount, open_tree, move_mount) and succeeded
@@ -128,7 +111,6 @@
          or evt.arg.dir in (/etc/ld.so.preload, /etc/ld.so.cache, /etc/pam.d) or evt.arg.dir pmatch (/etc/tiercel, /var/lib/tiercel))
     and not is_container_runtime
     and not (proc.name in (systemd, snap-confine, bwrap) and is_genuine) and not is_service_launcher
-    and not allowed_sensitive_bind_mount
   output: Sensitive path mounted or covered by a mount | device=%evt.arg.dev directory=%evt.arg.dir type=%evt.arg.type flags=%evt.arg.flags user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: ERROR
   tags: [host, container, filesystem, mitre_defense_evasion, mitre_credential_access, T1564, T1003.008]
@@ -140,14 +122,11 @@
       - {evt.type: mount, evt.arg.dev: /srv/a, evt.arg.dir: /srv/b, evt.arg.flags: BIND, proc.name: mount}
       - {evt.type: mount, evt.arg.dev: /var/lib/docker/containers/1/hosts, evt.arg.dir: /etc/passwd, proc.name: runc}
 
-- macro: allowed_device_access
-  condition: (never_true)
-
 - rule: Disk or memory of the host opened in a container
   desc: >
     A process in a container opened a disk, a partition or the physical memory of the host. It can read and change all
     files of the host without permission checks.
-    False positives: storage and monitoring agents in privileged containers. Add them to allowed_device_access.
+    False positives: storage and monitoring agents in privileged containers.
     What to do: stop the container. Treat the data of the host as disclosed, and as modified if the device was opened
     for writing.
   condition: >
@@ -155,7 +134,6 @@
     and (fd.name glob '/dev/sd[a-z]*' or fd.name glob '/dev/vd[a-z]*' or fd.name glob '/dev/xvd[a-z]*' or fd.name glob '/dev/nvme[0-9]*' or fd.name glob '/dev/dm-*'
          or fd.name in (/dev/mem, /dev/kmem, /dev/port, /proc/kcore))
     and not is_container_runtime
-    and not allowed_device_access
   output: Disk or memory of the host opened in a container | device=%fd.name flags=%evt.arg.flags user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: ERROR
   tags: [container, filesystem, mitre_privilege_escalation, T1611, T1006]
@@ -167,17 +145,14 @@
       - {evt.type: openat, evt.is_open_read: true, fd.typechar: f, fd.name: /dev/null, proc.name: sh, container.id: 0123456789ab}
       - {evt.type: openat, evt.is_open_read: true, fd.typechar: f, fd.name: /dev/sda, proc.name: smartctl, container.id: host}
 
-- macro: allowed_handle_opener
-  condition: (never_true)
-
 - rule: File opened by handle in a container
   desc: >
     A process in a container opened a file by its handle instead of its path. Mounts and the root directory do not
     restrict this, so the process can access files of the host.
-    False positives: NFS servers and programs that monitor whole file systems. Add them to allowed_handle_opener.
+    False positives: NFS servers and programs that monitor whole file systems.
     What to do: check the path in the alert, which is the actual location of the file. Remove CAP_DAC_READ_SEARCH from
     the container.
-  condition: evt.type = open_by_handle_at and succeeded and in_container and not is_container_runtime and not allowed_handle_opener
+  condition: evt.type = open_by_handle_at and succeeded and in_container and not is_container_runtime
   output: File opened by handle in a container | file=%fd.name capabilities=%thread.cap_effective user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: ERROR
   tags: [container, filesystem, mitre_privilege_escalation, T1611]
@@ -188,22 +163,18 @@
       - {evt.type: open_by_handle_at, evt.failed: true, proc.name: shocker, container.id: 0123456789ab}
       - {evt.type: open_by_handle_at, fd.typechar: f, fd.name: /srv/a, proc.name: fatrace, container.id: host}
 
-- macro: allowed_runtime_socket_client
-  condition: (never_true)
-
 - rule: Container runtime socket used by unexpected program
   desc: >
     A process connected to the control socket of Docker, containerd, CRI-O or Podman. With access to the socket it can
     start a privileged container, which is equivalent to root access to the host. In containers the rule applies to all
     programs, on the host to shells, interpreters and file transfer tools.
-    False positives: monitoring agents and CI runners. Add them to allowed_runtime_socket_client.
+    False positives: monitoring agents and CI runners.
     What to do: check which containers were created at that time.
   condition: >
     evt.type = connect and succeeded and fd.typechar = 'u'
     and (fd.name contains docker.sock or fd.name contains containerd.sock or fd.name contains crio.sock or fd.name contains podman.sock)
     and (in_container or is_shell or is_interpreter or proc.name in (file_transfer_tools) or proc.name in (relay_tools) or proc.exepath pmatch (scratch_directories))
     and not is_container_runtime
-    and not allowed_runtime_socket_client
   output: Container runtime socket used by unexpected program | socket=%fd.name user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: WARNING
   tags: [host, container, network, mitre_privilege_escalation, mitre_execution, T1611, T1609]
@@ -215,20 +186,16 @@
       - {evt.type: connect, fd.typechar: u, fd.name: /var/run/docker.sock, proc.name: docker, container.id: host}
       - {evt.type: connect, fd.typechar: u, fd.name: /run/dbus/system_bus_socket, proc.name: curl, container.id: 0123456789ab}
 
-- macro: allowed_kernel_helper_writer
-  condition: (never_true)
-
 - rule: Kernel helper file written from a container
   desc: >
     A process in a container opened release_agent, core_pattern or a similar file for writing. These files contain the
     path of a program that the kernel runs as root on the host. This is a common container escape.
-    False positives: containers that configure the node and set core_pattern. Add them to allowed_kernel_helper_writer.
+    False positives: containers that configure the node and set core_pattern.
     What to do: isolate the node, check the content of the file on the host and assume that the program has been run.
   condition: >
     file_opened_to_write and in_container
     and (fd.name in (kernel_helper_files) or fd.name endswith /release_agent)
     and not is_container_runtime
-    and not allowed_kernel_helper_writer
   output: Kernel helper file written from a container | file=%fd.name capabilities=%thread.cap_effective user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: CRITICAL
   tags: [container, filesystem, mitre_privilege_escalation, T1611]
@@ -241,17 +208,14 @@
       - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, fd.name: /proc/sys/kernel/core_pattern, proc.name: systemd-sysctl, container.id: host}
       - {evt.type: openat, evt.is_open_read: true, fd.typechar: f, fd.name: /proc/sys/kernel/core_pattern, proc.name: cat, container.id: 0123456789ab}
 
-- macro: allowed_packet_socket
-  condition: (never_true)
-
 - rule: Packet socket opened in a container
   desc: >
     A packet socket can read and forge all packets in its network namespace. In a container it is used to sniff
     credentials and to impersonate other addresses. The required capability has also been used in several kernel
     exploits.
-    False positives: DHCP clients, network plugins and packet capture tools. Add them to allowed_packet_socket.
+    False positives: DHCP clients, network plugins and packet capture tools.
     What to do: check whether the pod needs CAP_NET_RAW.
-  condition: evt.type = socket and succeeded and in_container and evt.arg.domain contains AF_PACKET and not allowed_packet_socket
+  condition: evt.type = socket and succeeded and in_container and evt.arg.domain contains AF_PACKET
   output: Packet socket opened in a container | domain=%evt.arg.domain type=%evt.arg.type protocol=%evt.arg.proto user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: NOTICE
   tags: [container, network, mitre_credential_access, mitre_discovery, T1040, T1557]
@@ -263,17 +227,14 @@
       - {evt.type: socket, evt.arg.domain: AF_INET, proc.name: curl, container.id: 0123456789ab}
       - {evt.type: socket, evt.arg.domain: AF_PACKET, proc.name: dhclient, container.id: host}
 
-- macro: allowed_new_program_in_container
-  condition: (never_true)
-
 - rule: Program started that is not in the image
   desc: >
     The executable was added after the container had been started: it is in the writable layer and not in the image.
     This is typical of downloaded tools and malware.
-    False positives: containers that install packages or compile programs when they start. Exclude their images in
-    allowed_new_program_in_container.
+    False positives: containers that install packages or compile programs when they start. Add an exception for their
+    images.
     What to do: copy the file before the container is removed.
-  condition: program_started and in_container and proc.is_exe_upper_layer = true and not run_by_package_manager and not run_by_image_builder and not allowed_new_program_in_container
+  condition: program_started and in_container and proc.is_exe_upper_layer = true and not run_by_package_manager and not run_by_image_builder
   output: Program started that is not in the image | user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: ERROR
   tags: [container, process, mitre_execution, mitre_persistence, T1105, T1204]
@@ -285,16 +246,13 @@
       - {evt.type: execve, proc.name: nginx, proc.exepath: /usr/sbin/nginx, proc.is_exe_upper_layer: false, container.id: 0123456789ab}
       - {evt.type: execve, proc.name: preinst, proc.exepath: /var/lib/dpkg/tmp.ci/preinst, proc.is_exe_upper_layer: true, proc.aexepath: /usr/bin/dpkg, container.id: 0123456789ab}
 
-- macro: allowed_package_manager_in_container
-  condition: (never_true)
-
 - rule: Package manager run in a container
   desc: >
     Software was installed or updated in a running container. Containers should be rebuilt instead. Attackers install
     compilers and network tools that are missing in the image.
-    False positives: build containers. Exclude them in allowed_package_manager_in_container.
+    False positives: build containers.
     What to do: check which package was installed and which programs were started from it.
-  condition: program_started and in_container and proc.name in (package_managers) and not proc.pname in (package_managers) and not run_by_image_builder and not allowed_package_manager_in_container
+  condition: program_started and in_container and proc.name in (package_managers) and not proc.pname in (package_managers) and not run_by_image_builder
   output: Package manager run in a container | user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: NOTICE
   tags: [container, process, mitre_execution, mitre_persistence, T1105]
@@ -306,15 +264,11 @@
       - {evt.type: execve, proc.name: dpkg, proc.pname: apt-get, container.id: 0123456789ab}
       - {evt.type: execve, proc.name: apt-get, proc.pname: bash, container.id: host}
 
-- macro: allowed_payload_decoder
-  condition: (never_true)
-
 - rule: Payload decoded in a container
   desc: >
     Text was decoded with base64, xxd or openssl in a container. Attackers encode commands in web requests and
     environment variables to avoid quoting problems and filters.
-    False positives: start scripts that decode certificates from environment variables. Add them to
-    allowed_payload_decoder.
+    False positives: start scripts that decode certificates from environment variables.
     What to do: check the command line of the parent. The decoded program is usually its next child process.
   condition: >
     program_started and in_container
@@ -322,7 +276,6 @@
          or (proc.name = xxd and proc.args contains -r)
          or (proc.name = openssl and (proc.args contains 'base64 -d' or proc.args contains 'enc -d'))
          or (is_shell and proc.args contains 'base64 -d'))
-    and not allowed_payload_decoder
   output: Payload decoded in a container | user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: NOTICE
   tags: [container, process, mitre_defense_evasion, T1140]
@@ -335,9 +288,6 @@
       - {evt.type: execve, proc.name: base64, proc.args: -w0 /etc/hostname, container.id: 0123456789ab}
       - {evt.type: execve, proc.name: base64, proc.args: -d, container.id: host}
 
-- macro: allowed_namespace_entry
-  condition: (never_true)
-
 - list: namespace_programs
   items: [systemd, systemd-udevd, systemd-machine, systemd-network, systemctl, machinectl, ip, lsns, lxc-attach, lxc-info, lxcfs, bwrap, flatpak, snap-confine, snap-update-ns, chrome, chromium, firefox, rootlesskit, slirp4netns, pasta, fuse-overlayfs, newuidmap, newgidmap, calico-node, cilium-agent, flanneld, multus, weaver, aws-k8s-agent, cnitool, bridge, host-local, portmap, loopback, dhcp, unshare]
 
@@ -345,8 +295,8 @@
   desc: >
     A process joined the namespace of another process (setns). Attackers do this as the last step of a container escape,
     or to enter a container from the host.
-    False positives: network plugins. Add them to namespace_programs or allowed_namespace_entry. nsenter is reported
-    only in containers, because administrators use it on the host.
+    False positives: network plugins. Add them to namespace_programs, or add an exception. nsenter is reported only in
+    containers, because administrators use it on the host.
     What to do: check which namespace was joined and which programs were started in it.
   condition: >
     evt.type = setns
@@ -355,7 +305,6 @@
     and not (proc.name in (namespace_programs) and is_genuine)
     and not is_service_launcher
     and not is_agent
-    and not allowed_namespace_entry
   output: Namespace entered by unexpected program | type=%evt.arg.nstype result=%evt.res user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: NOTICE
   tags: [host, container, process, mitre_privilege_escalation, T1611]
@@ -369,22 +318,18 @@
       - {evt.type: setns, proc.name: 'runc:[1:CHILD]', proc.exepath: /usr/bin/runc, container.id: host}
       - {evt.type: setns, proc.name: ip, proc.exepath: /usr/sbin/ip, container.id: host}
 
-- macro: allowed_namespace_creation
-  condition: (never_true)
-
 - rule: User namespace created by unexpected program
   desc: >
     In a new user namespace a process has all capabilities, which gives it access to a large part of the kernel's attack
     surface. Most recent exploits for local privilege escalation begin with this step.
-    False positives: browsers, sandboxes and rootless container tools. Add them to namespace_programs or
-    allowed_namespace_creation.
+    False positives: browsers, sandboxes and rootless container tools. Add them to namespace_programs, or add an
+    exception.
     What to do: if the process is a shell or a program in a temporary directory, check whether it has child processes
     that run as root.
   condition: >
     evt.type = unshare and succeeded and evt.arg.flags contains CLONE_NEWUSER
     and not is_container_runtime and not is_service_launcher
     and not (proc.name in (namespace_programs) and is_genuine and not in_container and not proc.name = unshare)
-    and not allowed_namespace_creation
   output: User namespace created by unexpected program | flags=%evt.arg.flags user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: NOTICE
   tags: [host, container, process, mitre_privilege_escalation, T1068, T1611]

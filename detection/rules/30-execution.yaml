@@ -1,20 +1,16 @@
 # Unexpected program starts, and code that is not stored in files.
 
-- macro: allowed_web_server_command
-  condition: (never_true)
-
 - rule: Command run by a web server
   desc: >
     A web server, or a script or CGI program that it has started, ran a command that shows who and where it is, or a
     relay tool. That is what attackers try first after a command injection.
-    False positives: status pages that are scripts. Add them to allowed_web_server_command.
+    False positives: status pages that are scripts.
     What to do: find the request in the access log, check which commands have followed, and search for new files in the
     web root.
   condition: >
     program_started and is_below_web_server
     and (proc.name in (id, whoami, groups, w, last, ifconfig, netstat, relay_tools, network_reconnaissance_tools) or proc.cmdline = 'cat /etc/passwd')
     and not (proc.name = id and proc.args startswith -) and not (proc.name in (nc, ncat, netcat) and proc.args regex '(.* )?-[a-y]*z.*')
-    and not allowed_web_server_command
   output: Command run by a web server | parent_command=%proc.pcmdline user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
   priority: CRITICAL
   tags: [host, container, process, mitre_initial_access, mitre_execution, T1190, T1505.003]
@@ -28,9 +24,6 @@
       - {evt.type: execve, proc.name: getent, proc.aname: apache2}
       - {evt.type: execve, proc.name: id, proc.aname: sshd}
 
-- macro: allowed_web_server_shell
-  condition: (never_true)
-
 # The function mail() of PHP starts this command. A sender may follow, but no other option or command.
 - macro: is_mail_command_of_php
   condition: (proc.cmdline regex 'sh -c (-- )?/usr/sbin/sendmail -t -i( -f ?[-+.@A-Za-z0-9_]+)? ?')
@@ -39,14 +32,13 @@
   desc: >
     A web server, or a script or CGI program that it has started, ran a shell or a transfer tool. This is a typical sign
     of a web shell or a command injection.
-    False positives: CGI scripts, log pipes and PHP applications that call system(). Add their command lines to
-    allowed_web_server_shell.
+    False positives: CGI scripts, log pipes and PHP applications that call system(). Add an exception for their command
+    lines.
     What to do: check the command line, find the request in the access log and search for new files in the web root.
   condition: >
     program_started and (is_shell or proc.name = busybox or proc.name in (download_tools))
     and (run_by_web_server or (is_below_web_server and not (proc.script pmatch (system_program_directories, /etc) and not proc.script contains anyof (/htdocs/, /html/, /www/))))
     and not is_mail_command_of_php
-    and not allowed_web_server_shell
   output: Shell started by a web server | parent_command=%proc.pcmdline user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: WARNING
   tags: [host, container, process, mitre_initial_access, mitre_execution, mitre_persistence, T1190, T1505.003, T1059.004]
@@ -62,9 +54,6 @@
       - {evt.type: execve, proc.name: nginx, proc.pname: nginx}
       - {evt.type: execve, proc.name: sh, proc.pname: sshd}
       - {evt.type: execve, evt.failed: true, proc.name: sh, proc.pname: nginx}
-
-- macro: allowed_database_child
-  condition: (never_true)
 
 # The archive and restore commands of PostgreSQL. COPY with PROGRAM can imitate them, so they must be unable to run anything else:
 # each is an installed script or a known tool with the name of a WAL file, without pipes, substitutions and most options.
@@ -82,7 +71,7 @@
   desc: >
     A database server started a shell, an interpreter or another tool. Attackers use COPY TO PROGRAM,
     user-defined functions or modules to execute commands after an SQL injection.
-    False positives: unusual archive and backup commands of PostgreSQL. Add their command lines to allowed_database_child.
+    False positives: unusual archive and backup commands of PostgreSQL. Add an exception for their command lines.
     What to do: check the command line, find the statement in the query log and check which account was used.
   condition: >
     program_started and run_by_database_server
@@ -90,7 +79,6 @@
          or proc.name in (discovery_commands, offline_programs) or proc.exepath pmatch (scratch_directories))
     and not is_wal_command
     and not (proc.cmdline in ('sh -c locale -a', 'sh -c -- locale -a') and run_from_system_directory)
-    and not allowed_database_child
   output: Program started by a database server | parent_command=%proc.pcmdline user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: ERROR
   tags: [host, container, process, mitre_execution, mitre_initial_access, T1190, T1059]
@@ -109,9 +97,6 @@
       - {evt.type: execve, proc.name: postgres, proc.pname: postgres}
       - {evt.type: execve, proc.name: sh, proc.pname: cron}
 
-- macro: allowed_socket_on_standard_stream
-  condition: (never_true)
-
 # inetd and its like pass each connection to a new process, as its input and output. For systemd, that process is an
 # instance of a unit, such as a monitoring script with the tools that it runs.
 - macro: is_started_by_socket
@@ -127,7 +112,7 @@
   desc: >
     Both the input and the output of a shell, an interpreter or a relay tool were replaced with a connection. This is
     how reverse shells work. A script that only checks a port redirects one of them.
-    False positives: services started by inetd, and remote copy tools. Add them to allowed_socket_on_standard_stream.
+    False positives: services started by inetd, and remote copy tools.
     What to do: assume that an attacker is connected. Note the remote address, terminate the process tree and isolate
     the node.
   condition: >
@@ -137,7 +122,6 @@
     and not (proc.name in (sshd, sshd-session, in.telnetd, rsync, git-daemon) and is_genuine)
     and not is_started_by_socket
     and not is_munin_node
-    and not allowed_socket_on_standard_stream
   output: Standard streams redirected to a network connection | stream=%evt.rawres connection=%fd.name user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
   priority: CRITICAL
   tags: [host, container, network, process, mitre_execution, mitre_command_and_control, T1059.004, T1095]
@@ -153,14 +137,13 @@
   desc: >
     A shell or an interpreter was started that reads its commands from a connection, or writes their results to one.
     This finds a reverse shell or a bind shell however it got its socket.
-    False positives: shells that a server offers on purpose. Add them to allowed_socket_on_standard_stream.
+    False positives: shells that a server offers on purpose.
     What to do: assume that an attacker is connected. Note the remote address, terminate the process tree and isolate
     the node.
   condition: >
     program_started and (proc.stdin.type in (ipv4, ipv6) or proc.stdout.type in (ipv4, ipv6))
     and (runs_its_input or proc.exepath pmatch (scratch_directories)
          or ((((is_shell or runs_code_of_its_arguments) and proc.stdin.type in (ipv4, ipv6)) or proc.name in (discovery_commands)) and not is_started_by_socket))
-    and not allowed_socket_on_standard_stream
   output: Shell started on a network connection | input=%proc.stdin.name output=%proc.stdout.name user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
   priority: CRITICAL
   tags: [host, container, network, process, mitre_execution, mitre_command_and_control, T1059.004, T1095]
@@ -173,21 +156,16 @@
       - {evt.type: execve, proc.name: sh, proc.args: -c date, proc.stdout.type: ipv4}
       - {evt.type: execve, proc.name: sh, proc.args: '', proc.stdin.type: pipe}
 
-- macro: allowed_piped_shell
-  condition: (never_true)
-
 - rule: Interactive shell without a terminal
   desc: >
     A shell reads its commands from a pipe or a local socket, and was started with -i, by a relay tool, or from outside
     in a container. Another process passes the commands of a remote user to it.
-    False positives: editors with a built-in shell, and scripts that are piped into "kubectl exec -i". Add them to
-    allowed_piped_shell.
+    False positives: editors with a built-in shell, and scripts that are piped into "kubectl exec -i".
     What to do: find the process at the other end of the pipe, and its connections.
   condition: >
     program_started and is_shell and proc.stdin.type in (pipe, unix)
     and (proc.args regex '([a-z]*sh )?(--?[a-z]+ )*-[lps]*i[lps]*( -[lps]+)*'
          or (proc.args in ('', -s, -l, shells) and (proc.pname in (relay_tools) or (in_container and proc.pname in (container_runtimes)))))
-    and not allowed_piped_shell
   output: Interactive shell without a terminal | user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: WARNING
   tags: [host, container, process, mitre_execution, T1059.004, T1609]
@@ -201,14 +179,11 @@
       - {evt.type: execve, proc.name: sh, proc.args: -c sed -i s/a/b/ x, proc.stdin.type: pipe}
       - {evt.type: execve, proc.name: sh, proc.args: '', proc.stdin.type: pipe, proc.pname: configure, container.id: host}
 
-- macro: allowed_relay_command
-  condition: (never_true)
-
 - rule: Relay tool started with a program to execute
   desc: >
     Netcat, ncat or socat was started with an option that connects a program to the network, or with a named pipe as
     its input or output. This is mostly used for remote shells.
-    False positives: test environments. Add their command lines to allowed_relay_command.
+    False positives: test environments. Add an exception for their command lines.
     What to do: check the address and the program on the command line, and look for the other end of the connection.
   condition: >
     program_started
@@ -217,7 +192,6 @@
                or proc.args contains '--exec' or proc.args contains '--sh-exec' or proc.args contains '--lua-exec'))
          or (proc.name = socat and (proc.args contains EXEC or proc.args contains SYSTEM or proc.args contains exec: or proc.args contains system:))
          or (proc.name in (relay_tools, openssl) and ((proc.stdin.type = pipe and proc.stdin.name startswith /) or (proc.stdout.type = pipe and proc.stdout.name startswith /))))
-    and not allowed_relay_command
   output: Relay tool started with a program to execute | user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: CRITICAL
   tags: [host, container, network, process, mitre_execution, mitre_command_and_control, T1059, T1095]
@@ -232,9 +206,6 @@
       - {evt.type: execve, proc.name: nc, proc.args: -zv db-1 5432}
       - {evt.type: execve, proc.name: sh, proc.args: -c true -e}
 
-- macro: allowed_memfd_program
-  condition: (never_true)
-
 # runc 1.1 starts a copy of itself from memory. Any program can give its copy that name, so the parent must be an installed runc.
 # The directories of Kubernetes distributions count only for root, because a container can have a writable volume at any of them.
 - macro: is_copy_of_runc
@@ -247,14 +218,12 @@
   desc: >
     The executable or script was created with memfd_create and has never been stored in a file system, or the dynamic loader was
     started with a descriptor as its program. Malware uses these methods to avoid file scanners.
-    False positives: sandboxes and some just-in-time launchers. Add them to allowed_memfd_program. runc is not reported,
-    although it uses the same method.
+    False positives: sandboxes and some just-in-time launchers. runc is not reported, although it uses the same method.
     What to do: copy /proc/PID/exe before the process exits, because there is no other copy.
   condition: >
     program_started
     and (proc.is_exe_from_memfd = true or proc.script contains 'memfd:' or (proc.exepath glob '*/ld-*.so*' and (proc.args contains /fd/ or proc.args contains /dev/std or proc.cwd endswith /fd/)))
     and not is_copy_of_runc
-    and not allowed_memfd_program
   output: Program run from anonymous memory | user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: CRITICAL
   tags: [host, container, process, mitre_defense_evasion, T1620]
@@ -272,20 +241,15 @@
       - {evt.type: execve, proc.exepath: 'memfd:runc_cloned:/proc/self/exe', proc.is_exe_from_memfd: true, proc.pexepath: /var/lib/k0s/bin/runc, user.uid: 0}
       - {evt.type: execve, proc.name: cat, proc.exepath: /usr/bin/cat, proc.is_exe_from_memfd: false}
 
-- macro: allowed_deleted_program
-  condition: (never_true)
-
 - rule: Program run from a file without a name
   desc: >
     The executable was created with O_TMPFILE, or deleted before it was started. File scanners cannot find it.
-    False positives: programs outside the system directories that restart themselves after an update. Add them to
-    allowed_deleted_program.
+    False positives: programs outside the system directories that restart themselves after an update.
     What to do: copy /proc/PID/exe before the process exits, because there is no other copy.
   condition: >
     program_started and proc.is_exe_deleted = true and not proc.is_exe_from_memfd = true
     and (proc.exepath contains '/#' or not run_from_system_directory)
     and not proc.pname in (container_runtimes)
-    and not allowed_deleted_program
   output: Program run from a file without a name | user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: ERROR
   tags: [host, container, process, mitre_defense_evasion, T1620, T1070.004]
@@ -297,14 +261,11 @@
       - {evt.type: execve, proc.is_exe_deleted: true, proc.exepath: /usr/lib/systemd/systemd-executor}
       - {evt.type: execve, proc.is_exe_deleted: false, proc.exepath: /tmp/x}
 
-- macro: allowed_shared_memory_program
-  condition: (never_true)
-
 - rule: Program run from shared memory
   desc: >
     A program or script was started from /dev/shm or /dev/mqueue. All accounts can write to these directories, and their
     content is lost after a reboot. Software is not installed there.
-    False positives: some database and test tools. Add them to allowed_shared_memory_program.
+    False positives: some database and test tools.
     What to do: copy the file, check the other files in the directory and find out which process created it.
   condition: >
     program_started
@@ -312,7 +273,6 @@
          or (is_shell and proc.args regex '(.*(-[a-z]*c |[;&|(]) *)([.]|source) +"?/dev/(shm|mqueue)/.*')
          or (is_shell and proc.cwd startswith /dev/shm/ and proc.args regex '(.*(-[a-z]*c |[;&|(]) *)([.]|source) +"?[^/~$" ].*')
          or (proc.exepath glob '*/ld-*.so*' and (proc.args contains /dev/shm/ or proc.cwd startswith /dev/shm/)))
-    and not allowed_shared_memory_program
   output: Program run from shared memory | script=%proc.script user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: WARNING
   tags: [host, container, process, mitre_execution, mitre_defense_evasion, T1059.004, T1036.005]
@@ -329,9 +289,6 @@
       - {evt.type: execve, proc.name: ls, proc.exepath: /usr/bin/ls, proc.args: -l /dev/shm/}
       - {evt.type: execve, proc.name: x, proc.exepath: /usr/bin/x, proc.args: ''}
 
-- macro: allowed_scratch_program
-  condition: (never_true)
-
 # With `become_user`, Ansible runs its modules from /var/tmp. An exploited service has no login as its origin.
 - macro: is_module_of_ansible
   condition: (origin.kind = login and proc.aexepath = /usr/bin/sudo and proc.args contains /AnsiballZ_)
@@ -341,7 +298,7 @@
     The account of a service started a program from /tmp, /var/tmp or another directory that it can write to. Attackers
     do this after they have exploited the service. The accounts of build servers are left out, because each of their
     jobs does so.
-    False positives: installers and test runners of the service. Add them to allowed_scratch_program.
+    False positives: installers and test runners of the service.
     What to do: copy the file and check its parent process, which is probably the exploited program.
   condition: >
     program_started and is_service_account and not user.name in (jenkins, gitlab-runner)
@@ -350,7 +307,6 @@
          or (is_shell and proc.args regex '(.*(-[a-z]*c |[;&|(]) *)([.]|source) +"?(/var)?/tmp/.*'))
     and not is_module_of_ansible
     and not run_by_administration
-    and not allowed_scratch_program
   output: Program run from a scratch directory by a service account | script=%proc.script user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: ERROR
   tags: [host, container, process, mitre_execution, T1059, T1105]
@@ -363,14 +319,11 @@
       - {evt.type: execve, user.name: ann, proc.name: a.out, proc.exepath: /tmp/a.out}
       - {evt.type: execve, user.name: www-data, proc.name: php, proc.exepath: /usr/bin/php8.2, proc.args: /srv/www/cron.php}
 
-- macro: allowed_miner
-  condition: (never_true)
-
 - rule: Cryptocurrency miner started
   desc: >
     A program was started with the name or with typical arguments of a cryptocurrency miner: a stratum address, a wallet
     or a mining algorithm. Mining is the most common purpose of attacks on clusters.
-    False positives: your own miners. Add them to allowed_miner.
+    False positives: your own miners.
     What to do: terminate the process and find out how it was installed. Often there are several.
   condition: >
     program_started
@@ -379,7 +332,6 @@
          or proc.cmdline contains --randomx- or proc.cmdline contains '--algo=rx' or proc.cmdline contains cryptonight or proc.cmdline contains pool.minexmr
          or proc.cmdline contains supportxmr.com or proc.cmdline contains nanopool.org or proc.cmdline contains moneroocean or proc.cmdline contains c3pool)
     and not proc.name in (grep, egrep, rg, vim, vi, nano, less)
-    and not allowed_miner
   output: Cryptocurrency miner started | user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: CRITICAL
   tags: [host, container, process, mitre_impact, T1496]
@@ -392,21 +344,17 @@
       - {evt.type: execve, proc.name: grep, proc.cmdline: grep -r stratum+tcp /etc}
       - {evt.type: execve, proc.name: java, proc.cmdline: java -jar shop.jar}
 
-- macro: allowed_download_and_run
-  condition: (never_true)
-
 # The correlation "Download piped into a shell" follows one pipe. A longer pipeline is visible only in a command line.
 - rule: Download piped through a filter into a shell
   desc: >
     A shell command downloads a file and passes it through other programs to a shell or an interpreter. Malware is often
     installed in this way.
-    False positives: people who follow installation instructions. Add them to allowed_download_and_run.
+    False positives: people who follow installation instructions.
     What to do: download the file in an isolated environment and check its content.
   condition: >
     program_started and is_shell and proc.args contains anyof (curl, wget)
     and proc.args regex '.*(curl|wget) ([^|;]|"[^"]*")*([|][^|;]+)+[|] *(sudo (-[^ ]+ )*)?([^ |;]*/)?((ba|da|z)?sh|python[0-9.]*|perl)( -s .*|( -s?)? *([;&|)].*|[12]?>.*)?)'
     and not run_by_administration
-    and not allowed_download_and_run
   output: Download piped through a filter into a shell | user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
   priority: WARNING
   tags: [host, container, process, mitre_execution, mitre_command_and_control, T1105, T1059.004]
@@ -419,21 +367,17 @@
       - {evt.type: execve, proc.name: sh, proc.args: '-c curl 192.0.2.7/list | sort | python3 -m json.tool'}
       - {evt.type: execve, proc.name: bash, proc.args: '-c curl -s http://192.0.2.7/list | sort | ssh backup'}
 
-- macro: allowed_shell_escape
-  condition: (never_true)
-
 - rule: Shell started from within another tool
   desc: >
     A tool such as awk, find or tar started an interactive shell, or an editor or pager did so below sudo. Attackers
     leave a restricted shell in this way, or turn a narrow permission of sudo into a shell of root.
-    False positives: administrators who open a shell from their editor. Add them to allowed_shell_escape.
+    False positives: administrators who open a shell from their editor.
     What to do: check which commands the user may run with sudo, and what the shell has started.
   condition: >
     program_started and is_shell and proc.args regex '(-c (-- )?(exec )?(/usr)?(/bin/)?(ba|da|z|k)?sh( .*)?)|(-[ip]+( |$))*'
     and (proc.pname in (awk, gawk, mawk, find, tar, zip, sed, xargs, nmap, ftp, sqlite3, mysql, psql, gdb)
          or (proc.pname in (vi, vim, view, ed, emacs, nano, less, more, pager, man, git) and proc.aname = sudo))
     and not run_by_administration
-    and not allowed_shell_escape
   output: Shell started from within another tool | parent_command=%proc.pcmdline user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
   priority: NOTICE
   tags: [host, container, process, mitre_execution, mitre_privilege_escalation, T1059.004, T1548.003]
@@ -443,21 +387,17 @@
     quiet:
       - {evt.type: execve, proc.name: sh, proc.args: -c date, proc.pname: awk}
 
-- macro: allowed_package_manager_command
-  condition: (never_true)
-
 - rule: Package manager told to run a command
   desc: >
     A package manager was started with an option that makes it run a command. Other rules trust the children of package
     managers, so attackers use such options to act unnoticed, or to get a shell through sudo.
-    False positives: tools that wrap a package manager. Add them to allowed_package_manager_command.
+    False positives: tools that wrap a package manager.
     What to do: treat the command in the option as if the user had typed it.
   condition: >
     program_started
     and ((proc.name in (apt, apt-get, aptitude) and proc.args icontains anyof (-invoke, pre-install-pkgs, 'dir::bin', proxy-auto-detect))
          or (proc.name = dpkg and proc.args contains anyof (--pre-invoke, --post-invoke, --status-logger))
          or (proc.name = rpm and proc.args contains anyof ('%(', 'lua:', --pipe)))
-    and not allowed_package_manager_command
   output: Package manager told to run a command | user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
   priority: WARNING
   tags: [host, container, process, mitre_execution, mitre_defense_evasion, T1218, T1546.016]
@@ -467,21 +407,16 @@
     quiet:
       - {evt.type: execve, proc.name: apt-get, proc.args: install curl}
 
-- macro: allowed_encoded_code
-  condition: (never_true)
-
 - rule: Interpreter started with encoded code
   desc: >
     The command line of an interpreter decodes a text and runs the result. Attackers hide their code from logs in this
     way, and it needs no file.
-    False positives: tools for remote administration that pass their programs like this. Add them to
-    allowed_encoded_code.
+    False positives: tools for remote administration that pass their programs like this.
     What to do: decode the text in the command line, without running it.
   condition: >
     program_started and runs_code_of_its_arguments
     and proc.args regex '.*(exec|eval|system|popen)[ (][^;]*(b64decode|decode_base64|base64_decode|decode64|fromhex|unhexlify|.base64.[)]).*'
     and not run_by_administration and not run_by_image_builder
-    and not allowed_encoded_code
   output: Interpreter started with encoded code | user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
   priority: WARNING
   tags: [host, container, process, mitre_execution, mitre_defense_evasion, T1027.010, T1059.006, T1140]

@@ -1,20 +1,16 @@
 # Persistence: keys, scheduled jobs, services, libraries, startup files, system directories.
 
-- macro: allowed_authorized_keys_writer
-  condition: (never_true)
-
 - rule: SSH login key added
   desc: >
     A file with authorized SSH keys was changed or replaced. The owner of the private key can log in, even after
     passwords have been changed.
-    False positives: provisioning agents and ssh-copy-id. Add them to allowed_authorized_keys_writer.
+    False positives: provisioning agents and ssh-copy-id.
     What to do: compare the file with the keys that you manage. The login user of the process added the key.
   condition: >
     ((put_into_place and (fs.path.written glob '*/.ssh/authorized_keys*' or fs.path.written pmatch (/etc/ssh/authorized_keys, /etc/ssh/authorized_keys.d)))
      or (moved_into_place and fs.path.written endswith /.ssh))
     and not run_by_administration
     and not (proc.name in (google_guest_ag, waagent, amazon-ssm-agen, cloud-init) and is_genuine)
-    and not allowed_authorized_keys_writer
   output: SSH login key added | file=%fs.path.written call=%evt.type from=%fs.path.removed target=%fs.path.linked descriptor=%fd.name user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: WARNING
   tags: [host, container, filesystem, mitre_persistence, T1098.004]
@@ -33,15 +29,11 @@
       - {evt.type: openat, evt.is_open_read: true, fd.typechar: f, fd.name: /home/ann/.ssh/authorized_keys, proc.name: sshd}
       - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, fs.path.written: /home/ann/.ssh/known_hosts, proc.name: ssh}
 
-- macro: allowed_schedule_writer
-  condition: (never_true)
-
 - rule: Scheduled job changed
   desc: >
     A crontab or a file in a cron directory was changed, or a timer was created with systemd-run. Attackers use
     scheduled jobs to restart their programs after a cleanup or a reboot.
-    False positives: users who run crontab -e. Packages and configuration management are not reported. Add others to
-    allowed_schedule_writer.
+    False positives: users who run crontab -e. Packages and configuration management are not reported.
     What to do: check the new job and the program that it starts.
   condition: >
     ((put_into_place and fs.path.written pmatch (schedule_directories))
@@ -49,7 +41,6 @@
      or (program_started and proc.name = systemd-run and proc.args contains anyof (--on-calendar, --on-boot, --on-unit-)))
     and not run_by_administration
     and not (proc.name in (cron, crond, anacron, atd) and is_genuine)
-    and not allowed_schedule_writer
   output: Scheduled job changed | file=%fs.path.written call=%evt.type from=%fs.path.removed target=%fs.path.linked descriptor=%fd.name user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: NOTICE
   tags: [host, container, filesystem, mitre_persistence, mitre_execution, T1053.002, T1053.003, T1053.006]
@@ -69,19 +60,15 @@
       - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, fs.path.written: /etc/cron.d/php.dpkg-new, proc.name: dpkg, proc.exepath: /usr/bin/dpkg}
       - {evt.type: openat, evt.is_open_read: true, fd.typechar: f, fd.name: /etc/cron.d/php, proc.name: cat}
 
-- macro: allowed_package_hook_writer
-  condition: (never_true)
-
 - rule: Hook of a package manager changed
   desc: >
     A file was changed from which a package manager takes commands or plugins. They run as root at each installation or
     update.
-    False positives: administrators who configure a proxy or a mirror. Add them to allowed_package_hook_writer.
+    False positives: administrators who configure a proxy or a mirror.
     What to do: look for Pre-Invoke, Post-Invoke or program code in the file.
   condition: >
     put_into_place and fs.path.written pmatch (/etc/apt/apt.conf, /etc/apt/apt.conf.d, /etc/dpkg/dpkg.cfg.d, /etc/dnf/plugins, /etc/yum/pluginconf.d, /usr/lib/yum-plugins, /etc/apk/commit_hooks.d, /etc/pacman.d/hooks)
     and not run_by_administration and not is_container_runtime and not run_by_image_builder and not container_is_starting
-    and not allowed_package_hook_writer
   output: Hook of a package manager changed | file=%fs.path.written call=%evt.type from=%fs.path.removed user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
   priority: NOTICE
   tags: [host, container, filesystem, mitre_persistence, T1546.016]
@@ -93,14 +80,11 @@
       - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, fs.path.written: /etc/apt/apt.conf.d/20auto.dpkg-new, proc.name: dpkg, proc.exepath: /usr/bin/dpkg}
       - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, fs.path.written: /etc/apt/sources.list, proc.name: tee}
 
-- macro: allowed_boot_file_writer
-  condition: (never_true)
-
 - rule: Boot file changed
   desc: >
     A kernel, one of its modules, an initial RAM disk or the configuration of the boot loader was changed outside of a
     package installation. Such code runs before any protection.
-    False positives: administrators who run update-grub or update-initramfs. Add them to allowed_boot_file_writer.
+    False positives: administrators who run update-grub or update-initramfs.
     What to do: compare the file with its package before the next reboot.
   condition: >
     put_into_place
@@ -108,7 +92,6 @@
          or (fs.path.written pmatch (/lib/modules, /usr/lib/modules) and fs.path.written contains .ko and not proc.aname = dkms))
     and not (proc.name in (grub-editenv, grub2-editenv, bootctl, fwupd) and is_genuine)
     and not run_by_administration and not is_container_runtime and not run_by_image_builder
-    and not allowed_boot_file_writer
   output: Boot file changed | file=%fs.path.written call=%evt.type from=%fs.path.removed user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
   priority: NOTICE
   tags: [host, container, filesystem, mitre_persistence, mitre_defense_evasion, T1542]
@@ -120,18 +103,14 @@
       - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, fs.path.written: /boot/vmlinuz-6.1.dpkg-new, proc.name: dpkg, proc.exepath: /usr/bin/dpkg}
       - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, fs.path.written: /boot/grub/grubenv, proc.name: grub-editenv, proc.exepath: /usr/bin/grub-editenv}
 
-- macro: allowed_autostart_writer
-  condition: (never_true)
-
 - rule: Autostart entry changed
   desc: >
     An autostart entry of a desktop was changed. Its command runs at each graphical login.
-    False positives: applications that the user has set to start automatically. Add them to allowed_autostart_writer.
+    False positives: applications that the user has set to start automatically.
     What to do: check the line Exec of the entry.
   condition: >
     put_into_place and (fs.path.written contains /.config/autostart/ or fs.path.written pmatch (/etc/xdg/autostart))
     and not run_by_administration and not is_container_runtime and not run_by_image_builder
-    and not allowed_autostart_writer
   output: Autostart entry changed | file=%fs.path.written call=%evt.type from=%fs.path.removed user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
   priority: NOTICE
   tags: [host, container, filesystem, mitre_persistence, T1547.013]
@@ -143,20 +122,16 @@
       - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, fs.path.written: /home/ann/.config/user-dirs.dirs, proc.name: tee}
       - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, fs.path.written: /etc/xdg/autostart/a.desktop.dpkg-new, proc.name: dpkg, proc.exepath: /usr/bin/dpkg}
 
-- macro: allowed_trust_store_writer
-  condition: (never_true)
-
 - rule: Root certificate added
   desc: >
     A certificate was put where the system takes its trusted authorities from. Its owner can read and change all TLS
     connections of this system.
-    False positives: administrators who install the authority of their company. Add them to allowed_trust_store_writer.
+    False positives: administrators who install the authority of their company.
     What to do: check subject and fingerprint of the certificate.
   condition: >
     put_into_place and (fs.path.written pmatch (/usr/local/share/ca-certificates, /usr/share/ca-certificates, /etc/pki/ca-trust/source, /etc/pki/trust/anchors)
                         or (fs.path.written = /etc/ssl/certs/ca-certificates.crt and not proc.pname = update-ca-certi and not proc.name = update-ca-certi))
     and not run_by_administration and not is_container_runtime and not run_by_image_builder and not container_is_starting
-    and not allowed_trust_store_writer
   output: Root certificate added | file=%fs.path.written call=%evt.type from=%fs.path.removed user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
   priority: NOTICE
   tags: [host, container, filesystem, mitre_defense_evasion, T1553.004]
@@ -168,22 +143,18 @@
       - {evt.type: renameat2, fs.path.written: /etc/ssl/certs/ca-certificates.crt, proc.name: mv, proc.pname: update-ca-certi}
       - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, fs.path.written: /usr/share/ca-certificates/a.crt.dpkg-new, proc.name: dpkg, proc.exepath: /usr/bin/dpkg}
 
-- macro: allowed_unit_writer
-  condition: (never_true)
-
 - rule: Service unit or start script changed
   desc: >
     A systemd unit, a generator, an init script, a rule of udev or a script for the message of the day was changed,
     replaced or linked. It runs without anybody starting it, usually as root.
     False positives: administrators who use an editor. systemctl, packages and configuration management are not
-    reported. Add others to allowed_unit_writer.
+    reported.
     What to do: check ExecStart of the unit and when it was last started.
   condition: >
     ((put_into_place and (fs.path.written pmatch (unit_directories) or fs.path.written glob '*/.config/systemd/user/*'))
      or (moved_into_place and (fs.path.written in (/etc/systemd, /lib/systemd, /usr/lib/systemd) or fs.path.written endswith /.config/systemd or fs.path.written endswith /.config/systemd/user)))
     and not run_by_administration
     and not (proc.name in (systemd, systemctl, snapd, netplan, '(sd-executor)', deb-systemd-hel) and is_genuine and not fs.path.linked pmatch (scratch_directories, /home))
-    and not allowed_unit_writer
   output: Service unit or start script changed | file=%fs.path.written call=%evt.type from=%fs.path.removed target=%fs.path.linked descriptor=%fd.name user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: WARNING
   tags: [host, container, filesystem, mitre_persistence, T1543.002, T1037.004, T1546.017]
@@ -201,18 +172,14 @@
       - {evt.type: symlinkat, fs.path.written: /etc/systemd/system/multi-user.target.wants/ssh.service, proc.name: systemctl, proc.exepath: /usr/bin/systemctl}
       - {evt.type: openat, evt.is_open_read: true, fd.typechar: f, fd.name: /etc/systemd/system/kworker.service, proc.name: systemd}
 
-- macro: allowed_preload_writer
-  condition: (never_true)
-
 - rule: Loader preload file changed
   desc: >
     /etc/ld.so.preload was changed, replaced or linked. The dynamic loader loads the libraries in this file into every
     dynamically linked program. User-space rootkits use this to hide processes and files.
-    False positives: some tracing and hardening products. Add them to allowed_preload_writer.
+    False positives: some tracing and hardening products.
     What to do: read the file with a statically linked tool (busybox), because cat may already be manipulated.
   condition: >
     put_into_place and fs.path.written = /etc/ld.so.preload
-    and not allowed_preload_writer
   output: Loader preload file changed | file=%fs.path.written call=%evt.type from=%fs.path.removed target=%fs.path.linked descriptor=%fd.name user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: CRITICAL
   tags: [host, container, filesystem, mitre_persistence, mitre_defense_evasion, mitre_privilege_escalation, T1574.006, T1014]
@@ -229,13 +196,10 @@
       - {evt.type: openat, evt.is_open_read: true, fd.typechar: f, fd.name: /etc/ld.so.preload, proc.name: ls}
       - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, fs.path.written: '/etc/ld.so.cache~', proc.name: ldconfig}
 
-- macro: allowed_shell_configuration_writer
-  condition: (never_true)
-
 - rule: Shell start-up file changed
   desc: >
     A startup file of a shell was changed. Its commands run at every login of the account or of all accounts.
-    False positives: users who edit their configuration, and installers. Add them to allowed_shell_configuration_writer.
+    False positives: users who edit their configuration, and installers.
     What to do: compare the file with the last backup. Check for aliases of sudo and ssh, changes of PATH and background
     commands.
   condition: >
@@ -244,7 +208,6 @@
     and not run_by_administration
     and not is_container_runtime
     and not (proc.name in (account_tools, mkhomedir_helpe) and is_genuine)
-    and not allowed_shell_configuration_writer
   output: Shell start-up file changed | file=%fs.path.written call=%evt.type from=%fs.path.removed target=%fs.path.linked descriptor=%fd.name user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: NOTICE
   tags: [host, container, filesystem, mitre_persistence, T1546.004]
@@ -263,21 +226,17 @@
       - {evt.type: openat, evt.is_open_read: true, fd.typechar: f, fd.name: /home/ann/.bashrc, proc.name: bash}
       - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, fs.path.written: /home/ben/.bashrc, proc.name: useradd, proc.exepath: /usr/sbin/useradd}
 
-- macro: allowed_python_hook_writer
-  condition: (never_true)
-
 - rule: Start-up file of Python changed
   desc: >
     A file was written that Python runs at every start: sitecustomize.py, usercustomize.py, or a .pth file among its
     packages.
-    False positives: tools that measure test coverage. Add them to allowed_python_hook_writer.
+    False positives: tools that measure test coverage.
     What to do: read the file. In a .pth file, the lines that begin with "import" are code.
   condition: >
     put_into_place
     and (basename(fs.path.written) in (sitecustomize.py, usercustomize.py)
          or (fs.path.written glob '*-packages/*.pth' and not is_interpreter and not proc.name in (pip, pip3, uv, conda, mamba, micromamba, tar, rsync)))
     and not run_by_administration and not is_container_runtime and not run_by_image_builder
-    and not allowed_python_hook_writer
   output: Start-up file of Python changed | file=%fs.path.written call=%evt.type user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
   priority: WARNING
   tags: [host, container, filesystem, mitre_persistence, T1546.018]
@@ -287,14 +246,11 @@
     quiet:
       - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, fs.path.written: /srv/venv/lib/python3.11/site-packages/a.pth, proc.name: pip}
 
-- macro: allowed_library_writer
-  condition: (never_true)
-
 - rule: System library changed
   desc: >
     A shared library of the system, such as a PAM module, was changed or replaced by a program that is not a package
     manager. Its code runs inside every program that loads it.
-    False positives: installers of drivers. Add them to allowed_library_writer.
+    False positives: installers of drivers.
     What to do: verify the package that contains the file (debsums, rpm -V) before the next login, and copy the new
     file.
   condition: >
@@ -302,7 +258,6 @@
     and not fs.path.written contains anyof (-packages/, /node_modules/, /gems/, /php/)
     and not (proc.name startswith ldconfig and is_genuine)
     and not run_by_administration and not is_container_runtime and not run_by_image_builder
-    and not allowed_library_writer
   output: System library changed | file=%fs.path.written call=%evt.type from=%fs.path.removed user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
   priority: ERROR
   tags: [host, container, filesystem, mitre_persistence, mitre_credential_access, T1554, T1574, T1556.003]
@@ -313,21 +268,17 @@
     quiet:
       - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, fs.path.written: /usr/lib/python3/dist-packages/a.pyc, proc.name: python3}
 
-- macro: allowed_binary_directory_writer
-  condition: (never_true)
-
 - rule: Program directory written
   desc: >
     A file in /bin, /usr/bin or a similar directory was changed, or added by a rename or link, by a program that is not
     a package manager. Attackers replace tools that administrators use.
-    False positives: "make install" and installers. Add them to allowed_binary_directory_writer.
+    False positives: "make install" and installers.
     What to do: verify the package that contains the file (debsums, rpm -V) and copy the new file.
   condition: >
     (put_into_place or (evt.type in (mkdir, mkdirat) and succeeded)) and fs.path.written pmatch (binary_directories)
     and not run_by_administration
     and not is_container_runtime
     and not run_by_image_builder
-    and not allowed_binary_directory_writer
   output: Program directory written | file=%fs.path.written call=%evt.type from=%fs.path.removed target=%fs.path.linked descriptor=%fd.name user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: WARNING
   tags: [host, container, filesystem, mitre_persistence, mitre_defense_evasion, T1554, T1543, T1036.005]
@@ -351,15 +302,13 @@
   desc: >
     A file or directory in /bin, /usr/bin or a similar directory was removed or renamed by a program that is not a
     package manager. Attackers do this to replace a tool or to remove traces.
-    False positives: as for the rule "Program directory written". The macro allowed_binary_directory_writer applies to
-    both.
+    False positives: as for the rule "Program directory written".
     What to do: check whether another file now has the original name.
   condition: >
     (file_removed or file_renamed or (evt.type = rmdir and succeeded)) and fs.path.removed pmatch (binary_directories)
     and not run_by_administration
     and not is_container_runtime
     and not run_by_image_builder
-    and not allowed_binary_directory_writer
   output: Program removed or renamed | file=%fs.path.removed renamed_to=%fs.path.written user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: WARNING
   tags: [host, container, filesystem, mitre_defense_evasion, mitre_persistence, T1036.003, T1070.004]
@@ -372,14 +321,11 @@
       - {evt.type: unlinkat, fs.path.removed: /usr/bin/perl.dpkg-tmp, proc.name: dpkg, proc.exepath: /usr/bin/dpkg}
       - {evt.type: unlinkat, fs.path.removed: /tmp/usr/bin/x, proc.name: rm, proc.exepath: /usr/bin/rm}
 
-- macro: allowed_login_policy_writer
-  condition: (never_true)
-
 - rule: Login policy changed
   desc: >
     The configuration of PAM or of the SSH server was changed or replaced. A single line can accept any password, or
     record all passwords.
-    False positives: authentication packages that were installed manually. Add them to allowed_login_policy_writer.
+    False positives: authentication packages that were installed manually.
     What to do: verify the package that contains the file before the next login.
   condition: >
     ((put_into_place and (fs.path.written pmatch (/etc/pam.d, /etc/pam.conf, /etc/security, /etc/ssh/sshd_config, /etc/ssh/sshd_config.d, /etc/nsswitch.conf)))
@@ -387,7 +333,6 @@
     and not run_by_administration
     and not (proc.name in (pam-auth-update, authselect, authconfig) and is_genuine)
     and not is_container_runtime
-    and not allowed_login_policy_writer
   output: Login policy changed | file=%fs.path.written call=%evt.type from=%fs.path.removed target=%fs.path.linked descriptor=%fd.name user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: WARNING
   tags: [host, container, filesystem, mitre_persistence, mitre_credential_access, mitre_defense_evasion, T1556.003, T1098]
@@ -404,20 +349,16 @@
       - {evt.type: openat, evt.is_open_read: true, fd.typechar: f, fd.name: /etc/pam.d/sshd, proc.name: sshd}
       - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, fs.path.written: /etc/pam.d/sshd.dpkg-new, proc.name: dpkg, proc.exepath: /usr/bin/dpkg}
 
-- macro: allowed_sudo_policy_writer
-  condition: (never_true)
-
 - rule: Sudo policy changed
   desc: >
     The rules of sudo or doas were changed, with any program. One line can give an account all rights without a
     password.
-    False positives: administrators who grant rights by hand. Add them to allowed_sudo_policy_writer.
+    False positives: administrators who grant rights by hand.
     What to do: look for lines with NOPASSWD, and for changed defaults such as timestamp_timeout.
   condition: >
     put_into_place and (fs.path.written in (/etc/sudoers, /etc/doas.conf) or fs.path.written pmatch (/etc/sudoers.d))
     and not (proc.name = visudo and (proc.args startswith -c or proc.args startswith --check))
     and not run_by_administration and not is_container_runtime
-    and not allowed_sudo_policy_writer
   output: Sudo policy changed | file=%fs.path.written call=%evt.type from=%fs.path.removed user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
   priority: WARNING
   tags: [host, container, filesystem, mitre_persistence, mitre_privilege_escalation, T1548.003]
@@ -435,18 +376,14 @@
 - macro: account_tool_started
   condition: (program_started and (is_useradd_named_adduser or proc.name in (useradd, usermod, newusers, gpasswd, chsh, passwd)) and user.uid = 0)
 
-- macro: allowed_account_change
-  condition: (never_true)
-
 - rule: Second account of root created
   desc: >
     An account was given the user ID 0. It has all rights of root, under a name that nobody watches.
-    False positives: sites that give each administrator such an account. Add them to allowed_account_change.
+    False positives: sites that give each administrator such an account.
     What to do: lock the account, and check its logins. List all such accounts with: awk -F: '$3 == 0' /etc/passwd
   condition: >
     account_tool_started and proc.name in (useradd, adduser, usermod) and proc.args regex '(.* )?(-[a-zA-Z]*u ?|--uid[ =])0+( .*)?'
     and not run_by_image_builder
-    and not allowed_account_change
   output: Second account of root created | user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
   priority: ERROR
   tags: [host, container, users, mitre_persistence, mitre_privilege_escalation, T1136.001, T1078.003]
@@ -461,7 +398,7 @@
   desc: >
     An account was added to a group whose members can become root, or the account of a service got a shell or a
     password. Attackers return through an account that exists anyway.
-    False positives: administrators who grant rights by hand. Add them to allowed_account_change.
+    False positives: administrators who grant rights by hand.
     What to do: check the groups, the shell and the logins of the account.
   condition: >
     account_tool_started
@@ -470,7 +407,6 @@
          or (proc.name in (usermod, chsh, passwd) and proc.args regex '(.* )?(daemon|bin|sys|games|mail|news|www-data|nginx|apache|tomcat|mysql|postgres|redis|sshd|nobody|ftp)'
              and (proc.args regex '(.* )?(-[sp]|--shell|--password).*' or proc.name = passwd) and not proc.args regex '.*(nologin|/false|^-[lS]|--lock|--status).*'))
     and not run_by_administration and not run_by_image_builder and not container_is_starting
-    and not allowed_account_change
   output: Account given a login or rights | user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
   priority: WARNING
   tags: [host, container, users, mitre_persistence, mitre_privilege_escalation, T1098, T1078.003]
@@ -487,14 +423,13 @@
 - rule: Account created
   desc: >
     An account that can log in was created outside of a package installation.
-    False positives: administrators who add a colleague. Add them to allowed_account_change.
+    False positives: administrators who add a colleague.
     What to do: check with the login user that the account is wanted.
   condition: >
     account_tool_started and proc.name in (useradd, adduser, newusers)
     and not proc.args regex '(.* )?(-D|--defaults|--help)( .*)?|.*(nologin|/false).*'
     and not (proc.args regex '(.* )?(-r|--system) .*' and not proc.args regex '.*/[a-z]*sh( .*)?')
     and not run_by_administration and not run_by_image_builder and not container_is_starting
-    and not allowed_account_change
   output: Account created | user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
   priority: NOTICE
   tags: [host, container, users, mitre_persistence, T1136.001]
@@ -510,15 +445,13 @@
   desc: >
     In a login, root set a password from a pipe, a file or an argument. The scripts of intruders do so to keep an
     account for themselves, and often lock out its owner.
-    False positives: scripts that set up a machine. Declare their account as automation, or add them to
-    allowed_account_change.
+    False positives: scripts that set up a machine. Declare their account as automation, or add an exception.
     What to do: find the account in the system log, and ask its owner.
   condition: >
     program_started and user.uid = 0 and origin.kind = login
     and (proc.name in (chpasswd, newusers) or (proc.name = passwd and proc.stdin.type = pipe and not proc.args regex '(.* )?(-[delSuxniw]|--(status|lock|expire)).*')
          or (proc.name = usermod and proc.args regex '(.* )?(-p|--password)[ =].*'))
     and not run_by_administration and not run_by_image_builder
-    and not allowed_account_change
   output: Password set without a prompt | user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
   priority: NOTICE
   tags: [host, process, mitre_persistence, mitre_impact, T1098, T1531]
@@ -532,21 +465,17 @@
 - list: web_roots
   items: [/var/www, /srv/www, /usr/share/nginx, /usr/lib/cgi-bin, /usr/local/apache2/htdocs, /usr/local/tomcat/webapps, /opt/tomcat/webapps, /var/lib/tomcat9/webapps, /var/lib/tomcat10/webapps]
 
-- macro: allowed_web_page_writer
-  condition: (never_true)
-
 - rule: Script written into a web root
   desc: >
     A shell, a download tool or a database wrote a script that the web server runs, or the web server wrote one among
     its uploads. This is how web shells are installed.
-    False positives: deployments that create single pages with a shell. Add them to allowed_web_page_writer.
+    False positives: deployments that create single pages with a shell.
     What to do: read the file, and search the access log for its name.
   condition: >
     put_into_place and fs.path.written pmatch (web_roots) and fs.path.written regex '.*[.](php[0-9]?|phtml|phar|jspx?|cgi)'
     and (is_shell or proc.name in (cat, tee, base64, download_tools, database_servers)
          or (is_below_web_server and fs.path.written icontains anyof (/upload, /images/, /media/) and not fs.path.written endswith /index.php))
     and not run_by_administration and not run_by_image_builder and not container_is_starting
-    and not allowed_web_page_writer
   output: Script written into a web root | file=%fs.path.written user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
   priority: WARNING
   tags: [host, container, filesystem, mitre_persistence, T1505.003]
@@ -557,14 +486,11 @@
       - {evt.type: rename, fs.path.written: /var/www/shop/cache/page.php, proc.name: php-fpm8.4, proc.aname: php-fpm8.4}
       - {evt.type: rename, fs.path.written: /var/www/shop/cart.php, proc.name: rsync}
 
-- macro: allowed_account_writer
-  condition: (never_true)
-
 - rule: Account database changed by unexpected program
   desc: >
     The list of accounts, groups or passwords was changed or replaced by a program that does not
     manage accounts. Attackers add a second root account to keep their access.
-    False positives: image builders and custom provisioning scripts. Add them to allowed_account_writer.
+    False positives: image builders and custom provisioning scripts.
     What to do: check for accounts with user ID 0, and for new passwords.
   condition: >
     put_into_place and fs.path.written in (account_files) and not fs.path.written = /etc/sudoers
@@ -572,7 +498,6 @@
     and not is_useradd_named_adduser
     and not run_by_administration and not run_by_image_builder
     and not is_container_runtime
-    and not allowed_account_writer
   output: Account database changed by unexpected program | file=%fs.path.written call=%evt.type from=%fs.path.removed target=%fs.path.linked descriptor=%fd.name user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: ERROR
   tags: [host, container, filesystem, mitre_persistence, mitre_privilege_escalation, T1136.001]
@@ -598,16 +523,13 @@
     iptables-save, etckeeper, tiercel-certs
     ]
 
-- macro: allowed_etc_writer
-  condition: (never_true)
-
 - rule: File below /etc written
   desc: >
     A file in /etc was changed by a program that does not manage configuration. The directory contains accounts, name
     resolution, trusted certificates and login policies.
     False positives: administrators who use an editor, and local deployment tools. Append the process names to
-    expected_etc_writers, or add a condition to allowed_etc_writer. More specific rules for cron, services, PAM,
-    accounts and the dynamic loader come first. Image builds and the entrypoints of containers are not reported.
+    expected_etc_writers, or add an exception. More specific rules for cron, services, PAM, accounts and the dynamic
+    loader come first. Image builds and the entrypoints of containers are not reported.
     What to do: compare the file with its last known state.
   condition: >
     put_into_place and fs.path.written startswith /etc/
@@ -622,7 +544,6 @@
     and not is_service_launcher
     and not run_by_image_builder
     and not (container_is_starting and not fs.path.written pmatch (/etc/ssh, /etc/pam.d, /etc/security) and not fs.path.written glob '/etc/ld[.-]*')
-    and not allowed_etc_writer
   output: File below /etc written | file=%fs.path.written call=%evt.type from=%fs.path.removed target=%fs.path.linked descriptor=%fd.name user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: WARNING
   tags: [host, container, filesystem, mitre_persistence, mitre_defense_evasion, T1098, T1565.001]

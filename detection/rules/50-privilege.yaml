@@ -1,14 +1,11 @@
 # Privilege escalation: root access, kernel code, and access to other processes.
 
-- macro: allowed_root_change
-  condition: (never_true)
-
 - rule: Became root through an unexpected program
   desc: >
     A process of a login session changed its user ID to root while it was running a shell, an interpreter or a program
     outside the system directories. sudo, su and similar system programs are not reported. Possible causes are an
     exploit, or an interpreter with capabilities.
-    False positives: privileged helpers in home directories. Add them to allowed_root_change.
+    False positives: privileged helpers in home directories.
     What to do: check the login user, and the executable for capabilities (getcap) and the setuid bit.
   condition: >
     evt.type in (setuid, setreuid, setresuid) and succeeded and user.uid = 0
@@ -16,7 +13,6 @@
     and (not run_from_system_directory or is_interpreter or is_shell)
     and not proc.pname in (sudo, su, doas, pkexec)
     and not run_by_administration
-    and not allowed_root_change
   output: Became root through an unexpected program | to=%evt.arg.uid effective=%evt.arg.euid user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: ERROR
   tags: [host, container, users, mitre_privilege_escalation, T1548.001, T1068]
@@ -30,14 +26,11 @@
       - {evt.type: setuid, user.uid: 33, user.loginuid: 1000, proc.name: python3, proc.exepath: /usr/bin/python3.11}
       - {evt.type: setuid, user.uid: 0, user.loginuid: -1, proc.name: python3, proc.exepath: /usr/bin/python3.11}
 
-- macro: allowed_setuid_bit
-  condition: (never_true)
-
 - rule: Setuid bit set on a file
   desc: >
     The setuid bit of a file was set: the program runs with the permissions of the file's owner. Attackers keep root
     access with a copy of a shell that has this bit.
-    False positives: installers and image builds. Add them to allowed_setuid_bit. Packages are not reported.
+    False positives: installers and image builds. Packages are not reported.
     What to do: remove the bit and find out which users have started the program.
   condition: >
     ((evt.type in (chmod, fchmod, fchmodat, fchmodat2, mknod, mknodat) and evt.arg.mode contains S_ISUID)
@@ -45,7 +38,6 @@
     and succeeded
     and not run_by_administration
     and not is_container_runtime
-    and not allowed_setuid_bit
   output: Setuid bit set on a file | file=%evt.arg.filename created=%fs.path.written descriptor=%fd.name mode=%evt.arg.mode user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: WARNING
   tags: [host, container, filesystem, users, mitre_privilege_escalation, mitre_persistence, T1548.001]
@@ -65,14 +57,13 @@
   desc: >
     The setgid bit was set: a program then runs with the group of its file, such as shadow. The call does not show
     whether the path is a directory, where the bit is harmless.
-    False positives: directories that a team shares. Add them to allowed_setuid_bit.
+    False positives: directories that a team shares.
     What to do: if the path is a program, remove the bit and find out who has started it.
   condition: >
     evt.type in (chmod, fchmod, fchmodat, fchmodat2) and succeeded and evt.arg.mode contains S_ISGID
     and (is_interpreter or not run_from_system_directory or (proc.name = chmod and not proc.args regex '(.* )?(-[a-z]*R|--recursive).*'))
     and not origin.kind in (service, job)
     and not run_by_administration and not is_container_runtime and not run_by_image_builder and not container_is_starting
-    and not allowed_setuid_bit
   output: Setgid bit set on a file | file=%fs.path.name mode=%evt.arg.mode user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
   priority: NOTICE
   tags: [host, container, filesystem, users, mitre_privilege_escalation, T1548.001]
@@ -83,19 +74,15 @@
     quiet:
       - {evt.type: chmod, evt.arg.mode: S_ISGID|S_IXGRP, proc.name: git, proc.exepath: /usr/bin/git}
 
-- macro: allowed_file_capabilities
-  condition: (never_true)
-
 - rule: Capabilities set on a file
   desc: >
     A file was given capabilities. Whoever starts it has these parts of the rights of root, and no setuid bit shows it.
-    False positives: administrators who let a server bind a low port. Add them to allowed_file_capabilities.
+    False positives: administrators who let a server bind a low port.
     What to do: show the capabilities with getcap. Remove them with setcap -r if they are not needed.
   condition: >
     evt.type in (setxattr, lsetxattr, fsetxattr, setxattrat) and succeeded and evt.arg.name = security.capability
     and not (proc.name = setcap and proc.args regex 'cap_net_bind_service[=+][+eip]+ [^ ]+')
     and not run_by_administration and not is_container_runtime and not run_by_image_builder
-    and not allowed_file_capabilities
   output: Capabilities set on a file | file=%fs.path.name user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
   priority: WARNING
   tags: [host, container, filesystem, users, mitre_privilege_escalation, mitre_persistence, T1548.001]
@@ -105,21 +92,17 @@
     quiet:
       - {evt.type: fsetxattr, evt.arg.name: user.checksum, proc.name: rsync}
 
-- macro: allowed_privilege_search
-  condition: (never_true)
-
 - rule: Search for privileged programs
   desc: >
     Somebody searched for files with the setuid bit, the setgid bit or capabilities. Attackers look there for a way to
     become root.
-    False positives: audits. Add them to allowed_privilege_search.
+    False positives: audits.
     What to do: check the login user, and which of the found programs were started afterwards.
   condition: >
     program_started
     and ((proc.name = find and proc.args regex '.*-perm [-/+]?(0?[246][0-7]{3}|[aug]*[=+]s)([, ].*)?') or (proc.name = getcap and proc.args startswith -r))
     and not proc.aprogram glob '/usr/lib*/postfix/*postfix-script'
     and not run_by_administration and not is_backup_or_audit
-    and not allowed_privilege_search
   output: Search for privileged programs | user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
   priority: NOTICE
   tags: [host, container, process, mitre_discovery, mitre_privilege_escalation, T1083, T1548.001]
@@ -130,16 +113,13 @@
     quiet:
       - {evt.type: execve, proc.name: find, proc.args: /srv -perm 644}
 
-- macro: allowed_module_loader
-  condition: (never_true)
-
 - rule: Kernel module loaded from a container
   desc: >
     A process in a container tried to load a kernel module. A module has full access to the kernel, so no data from the
     node can be trusted afterwards.
-    False positives: driver containers. Add them to allowed_module_loader.
+    False positives: driver containers.
     What to do: if the call succeeded, remove the node from the cluster and reinstall it.
-  condition: evt.type in (init_module, finit_module) and in_container and not allowed_module_loader
+  condition: evt.type in (init_module, finit_module) and in_container
   output: Kernel module loaded from a container | result=%evt.res descriptor=%fd.name arguments=%evt.arg.uargs user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: CRITICAL
   tags: [container, process, mitre_persistence, mitre_privilege_escalation, T1547.006, T1611]
@@ -155,14 +135,13 @@
   desc: >
     A kernel module was loaded on the host by a program other than udev, systemd or modprobe. Rootkits are loaded with
     insmod or with their own loader.
-    False positives: driver installers and developers who test modules. Add them to allowed_module_loader.
+    False positives: driver installers and developers who test modules.
     What to do: compare /proc/modules with the modules of the kernel package. If the module is missing in /proc/modules,
     it is hiding itself.
   condition: >
     evt.type in (init_module, finit_module) and succeeded and not in_container
     and not (proc.name in (modprobe, kmod, systemd, systemd-udevd, systemd-modules, '(udev-worker)', udevd, dracut, dkms, weak-modules) and is_genuine)
     and not run_by_administration
-    and not allowed_module_loader
   output: Kernel module loaded by unexpected program | descriptor=%fd.name arguments=%evt.arg.uargs user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: WARNING
   tags: [host, process, mitre_persistence, mitre_defense_evasion, T1547.006, T1014]
@@ -178,14 +157,13 @@
   desc: >
     core_pattern, modprobe or a similar file was opened for writing on the host. These files contain the path of a
     program that the kernel runs as root. Attackers use them to regain root access without a service or a scheduled job.
-    False positives: crash reporters and tuning scripts. Add them to allowed_kernel_helper_writer.
+    False positives: crash reporters and tuning scripts.
     What to do: check the content of the file and the program that it refers to.
   condition: >
     file_opened_to_write and not in_container and fd.name in (kernel_helper_files)
     and not (proc.name in (systemd, systemd-sysctl, systemd-coredum, systemd-binfmt, systemd-executo, sysctl, apport, abrt-install-cc, kdumpctl, update-binfmts) and is_genuine)
     and not run_by_administration
     and not is_container_runtime
-    and not allowed_kernel_helper_writer
   output: Kernel helper file written by unexpected program | file=%fd.name user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: ERROR
   tags: [host, filesystem, mitre_persistence, mitre_privilege_escalation, T1547, T1068]
@@ -196,19 +174,14 @@
       - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, fd.name: /proc/sys/kernel/core_pattern, proc.name: systemd-sysctl, proc.exepath: /usr/lib/systemd/systemd-sysctl, container.id: host}
       - {evt.type: openat, evt.is_open_read: true, fd.typechar: f, fd.name: /proc/sys/kernel/core_pattern, proc.name: cat, proc.exepath: /usr/bin/cat, container.id: host}
 
-- macro: allowed_unexplained_privileges
-  condition: (never_true)
-
 - rule: Program started with unexplained privileges
   desc: >
     A process has capabilities that it did not have before, and neither the executable (setuid, capabilities) nor a
     system call can have granted them. This indicates that a kernel vulnerability was exploited.
-    False positives: possible directly after dropped events, which cause an alert of their own. Add others to
-    allowed_unexplained_privileges.
+    False positives: possible directly after dropped events, which cause an alert of their own.
     What to do: treat the host as compromised. Check the parent processes and keep copies of their executables.
   condition: >
     program_started and proc.has_unexplained_privileges = true
-    and not allowed_unexplained_privileges
   output: Program started with unexplained privileges | user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: CRITICAL
   tags: [host, container, process, mitre_privilege_escalation, T1068]
@@ -225,21 +198,16 @@
     datadog-agent, system-probe, otel-ebpf, parca-agent, pyroscope, beyla, elastic-agent, auditbeat, packetbeat, firewalld, tuned, chronyd, ping
     ]
 
-- macro: allowed_bpf_loader
-  condition: (never_true)
-
 - rule: BPF program loaded by unexpected program
   desc: >
     A program that is not known to use BPF loaded a BPF program into the kernel. Attackers use BPF to record keystrokes
     and packets, to hide files and to create backdoors without an open port.
-    False positives: new monitoring and network agents. Append them to bpf_programs, or add a condition to
-    allowed_bpf_loader.
+    False positives: new monitoring and network agents. Append them to bpf_programs, or add an exception.
     What to do: run "bpftool prog show" to list the program, its type and the process that uses it.
   condition: >
     evt.type = bpf and succeeded and evt.arg.cmd contains BPF_PROG_LOAD
     and not (proc.name in (bpf_programs) and (is_genuine or is_agent))
     and not is_container_runtime
-    and not allowed_bpf_loader
   output: BPF program loaded by unexpected program | command=%evt.arg.cmd user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: NOTICE
   tags: [host, container, process, mitre_persistence, mitre_defense_evasion, mitre_credential_access, T1014, T1205.002]
@@ -251,21 +219,17 @@
       - {evt.type: bpf, evt.arg.cmd: BPF_MAP_CREATE, proc.name: kswapd1, proc.exepath: /var/tmp/kswapd1}
       - {evt.type: bpf, evt.arg.cmd: BPF_PROG_LOAD, proc.name: systemd, proc.exepath: /usr/lib/systemd/systemd}
 
-- macro: allowed_tracer
-  condition: (never_true)
-
 - rule: Process attached with ptrace
   desc: >
     A process attached to another process with ptrace, or changed its memory or registers. This gives access to its
     secrets and allows the execution of code in its name.
-    False positives: debuggers outside the system directories. Add them to allowed_tracer.
+    False positives: debuggers outside the system directories.
     What to do: check what the traced process has done since then.
   condition: >
     evt.type = ptrace and succeeded
     and (evt.arg.request contains PTRACE_ATTACH or evt.arg.request contains PTRACE_SEIZE or evt.arg.request contains PTRACE_POKETEXT or evt.arg.request contains PTRACE_POKEDATA
          or evt.arg.request contains PTRACE_POKEUSR or evt.arg.request contains PTRACE_SETREGS or evt.arg.request contains PTRACE_SETREGSET)
     and not (proc.name in (debuggers) and is_genuine)
-    and not allowed_tracer
   output: Process attached with ptrace | request=%evt.arg.request victim=%evt.arg.pid user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: WARNING
   tags: [host, container, process, mitre_privilege_escalation, mitre_defense_evasion, mitre_credential_access, T1055.008]
@@ -282,13 +246,12 @@
   desc: >
     A debugger or tracer attached to a process that it has not started. It can read the memory of that process, with its
     passwords and keys.
-    False positives: people who debug a service. Add them to allowed_tracer.
+    False positives: people who debug a service.
     What to do: check who is logged in, and whether a dump was written. If in doubt, treat the secrets of the process as
     known.
   condition: >
     evt.type = ptrace and succeeded and proc.name in (gdb, gdbserver, lldb-server, strace, ltrace)
     and (evt.arg.request contains PTRACE_ATTACH or (evt.arg.request contains PTRACE_SEIZE and proc.args regex '(.* )?(-[a-z]*p|--attach).*'))
-    and not allowed_tracer
   output: Debugger attached to a running process | victim=%evt.arg.pid user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
   priority: NOTICE
   tags: [host, container, process, mitre_credential_access, T1003.007]
@@ -299,20 +262,16 @@
     quiet:
       - {evt.type: ptrace, evt.arg.request: PTRACE_SEIZE, proc.name: strace, proc.args: ls}
 
-- macro: allowed_memory_writer
-  condition: (never_true)
-
 - rule: Memory of another process written
   desc: >
     A process wrote to the memory of another one with process_vm_writev or opened /proc/PID/mem for writing. Attackers
     use this to inject code without ptrace and without files.
-    False positives: debuggers, checkpoint tools and virtual machine monitors. Add them to allowed_memory_writer.
+    False positives: debuggers, checkpoint tools and virtual machine monitors.
     What to do: create a memory dump of the target process before it exits.
   condition: >
     ((evt.type = process_vm_writev and succeeded) or (file_opened_to_write and fd.name glob '/proc/[0-9]*/mem'))
     and not (proc.name in (debuggers) and is_genuine)
     and not (is_container_runtime and not in_container)
-    and not allowed_memory_writer
   output: Memory of another process written | victim=%evt.arg.pid file=%fd.name user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: WARNING
   tags: [host, container, process, mitre_privilege_escalation, mitre_defense_evasion, T1055.009]
@@ -324,21 +283,17 @@
       - {evt.type: process_vm_writev, proc.name: gdb, proc.exepath: /usr/bin/gdb}
       - {evt.type: openat, evt.is_open_read: true, fd.typechar: f, fd.name: /proc/812/mem, proc.name: gdb, proc.exepath: /usr/bin/gdb}
 
-- macro: allowed_descriptor_taker
-  condition: (never_true)
-
 - rule: Descriptor taken from another process
   desc: >
     A process copied an open file or connection of another process with pidfd_getfd. It can take over a session of that
     process, or read files for which it has no permission.
-    False positives: debuggers, checkpoint tools and some service managers. Add them to allowed_descriptor_taker.
+    False positives: debuggers, checkpoint tools and some service managers.
     What to do: check the descriptor in /proc/PID/fd of the process that copied it, and terminate affected sessions.
   condition: >
     evt.type = pidfd_getfd and succeeded
     and not (proc.name in (debuggers) and is_genuine)
     and not (proc.name in (systemd, systemd-executo) and is_genuine)
     and not is_container_runtime
-    and not allowed_descriptor_taker
   output: Descriptor taken from another process | number=%evt.arg.target_fd user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: WARNING
   tags: [host, container, process, mitre_credential_access, mitre_defense_evasion, T1055, T1563]
@@ -349,21 +304,16 @@
       - {evt.type: pidfd_getfd, proc.name: criu, proc.exepath: /usr/sbin/criu}
       - {evt.type: pidfd_getfd, evt.failed: true, proc.name: take, proc.exepath: /home/ann/take}
 
-- macro: allowed_page_fault_handler
-  condition: (never_true)
-
 - rule: Page faults handled by an unprivileged program
   desc: >
     A process without root permissions created a userfaultfd. It can delay the kernel while it copies data, which makes
     race conditions easier to exploit.
-    False positives: virtual machine monitors, checkpoint tools and some garbage collectors. Add them to
-    allowed_page_fault_handler.
+    False positives: virtual machine monitors, checkpoint tools and some garbage collectors.
     What to do: check whether vm.unprivileged_userfaultfd must be enabled, and whether the process has child processes
     that run as root.
   condition: >
     evt.type = userfaultfd and succeeded and user.uid != 0
     and not (proc.name in (qemu-system-x86, qemu-kvm, firecracker, cloud-hyperviso, criu, java) and is_genuine)
-    and not allowed_page_fault_handler
   output: Page faults handled by an unprivileged program | flags=%evt.arg.flags user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: WARNING
   tags: [host, container, process, mitre_privilege_escalation, T1068]
@@ -381,21 +331,16 @@
     rocksdb, clickhouse-serv, samba, smbd, systemd, plocate, updatedb, updatedb.plocat, tokio-runtime-w, envoy, haproxy, cp
     ]
 
-- macro: allowed_io_uring_program
-  condition: (never_true)
-
 - rule: io_uring created by unexpected program
   desc: >
     A program that is not known to use io_uring created a ring. Files and connections can be used through the ring
     without system calls, which many monitoring tools do not detect.
-    False positives: databases and language runtimes. Append them to io_uring_programs, or add a condition to
-    allowed_io_uring_program.
+    False positives: databases and language runtimes. Append them to io_uring_programs, or add an exception.
     What to do: check other alerts for the same process. This alert alone is only an indication.
   condition: >
     evt.type = io_uring_setup and succeeded
     and (in_container or not run_from_system_directory)
     and not proc.name in (io_uring_programs)
-    and not allowed_io_uring_program
   output: io_uring created by unexpected program | entries=%evt.arg.entries flags=%evt.arg.flags user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: INFORMATIONAL
   tags: [host, container, process, mitre_defense_evasion, T1562]

@@ -1,8 +1,5 @@
 # Defence evasion: deleted logs and history, destroyed data, and interference with the agent.
 
-- macro: allowed_log_cleaner
-  condition: (never_true)
-
 - list: web_logs
   items: [/var/log/nginx, /var/log/apache2, /var/log/httpd]
 
@@ -13,7 +10,7 @@
   desc: >
     A log of logins, security events or web requests was edited, removed or renamed by a program that does not manage
     logs. Attackers do this at the end, so this alert may be the only remaining trace.
-    False positives: custom log rotation scripts. Add them to allowed_log_cleaner.
+    False positives: custom log rotation scripts.
     What to do: check the forwarded copy of the log, especially for the hour before the alert.
   condition: >
     ((file_overwritten and fs.path.written pmatch (login_and_audit_logs))
@@ -28,7 +25,6 @@
     and not (proc.name in (log_keepers) and is_genuine and not proc.name = journalctl)
     and not proc.aexepath in (/usr/sbin/logrotate, /usr/bin/logrotate)
     and not run_by_administration
-    and not allowed_log_cleaner
   output: Login or audit log cleared | file=%fs.path.written removed=%fs.path.removed descriptor=%fd.name user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: WARNING
   tags: [host, container, filesystem, mitre_defense_evasion, T1070.002]
@@ -46,14 +42,11 @@
       - {evt.type: rename, fs.path.removed: /var/log/auth.log, fs.path.written: /var/log/auth.log.1, proc.name: logrotate, proc.exepath: /usr/sbin/logrotate}
       - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, fs.path.written: /var/log/shop.log, evt.arg.flags: O_TRUNC|O_CREAT|O_WRONLY, proc.name: shop, proc.exepath: /opt/shop/shop}
 
-- macro: allowed_history_cleaner
-  condition: (never_true)
-
 - rule: Shell history removed
   desc: >
     A shell history was truncated, removed, renamed or replaced with a link. Shells that create their history or
     append to it are not reported.
-    False positives: cleanup steps of image builds. Add them to allowed_history_cleaner.
+    False positives: cleanup steps of image builds.
     What to do: use the alerts of the same login session to find out which commands were executed.
   condition: >
     ((((file_opened_to_write and evt.arg.flags contains O_TRUNC) or symbolic_link_created or (evt.type = truncate and succeeded)) and fs.path.written glob '*/.*_history')
@@ -62,7 +55,6 @@
      or ((file_removed or file_renamed) and (fs.path.removed glob '*/.*_history' or fs.path.removed endswith /fish_history)))
     and not (is_shell and run_from_system_directory and not evt.arg.flags contains O_TRUNC)
     and not evt.is_open_create = true
-    and not allowed_history_cleaner
   output: Shell history removed | file=%fs.path.written removed=%fs.path.removed descriptor=%fd.name user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: WARNING
   tags: [host, container, filesystem, mitre_defense_evasion, T1070.003]
@@ -77,14 +69,11 @@
       - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, fs.path.written: /root/.bash_history, evt.arg.flags: O_APPEND|O_WRONLY, proc.name: bash, proc.exepath: /usr/bin/bash}
       - {evt.type: unlinkat, fs.path.removed: /root/notes, proc.name: rm, proc.exepath: /usr/bin/rm}
 
-- macro: allowed_bulk_removal
-  condition: (never_true)
-
 - rule: Data destroyed in bulk
   desc: >
     A tool that overwrites or formats was started for files or disks, or a whole system directory was to be removed.
     Wipers and ransomware do this.
-    False positives: decommissioning and image builds. Add them to allowed_bulk_removal.
+    False positives: decommissioning and image builds.
     What to do: stop the process immediately. Check whether the host has access to backups.
   condition: >
     program_started
@@ -95,7 +84,6 @@
              and (proc.args contains --no-preserve-root
                   or proc.args regex '.* /([*]|(etc|home|boot|srv|var|var/(log|www|backups|lib/(mysql|postgresql|mongodb)))/?)?')))
     and not run_by_administration
-    and not allowed_bulk_removal
   output: Data destroyed in bulk | user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: WARNING
   tags: [host, container, process, filesystem, mitre_impact, mitre_defense_evasion, T1485, T1561, T1070.004]
@@ -111,15 +99,11 @@
       - {evt.type: execve, proc.name: rm, proc.args: -rf /tmp/build}
       - {evt.type: execve, proc.name: dd, proc.args: 'if=/dev/zero of=/tmp/file bs=1M'}
 
-- macro: allowed_agent_change
-  condition: (never_true)
-
 - rule: Agent signalled or its files changed
   desc: >
     A process sent a signal to the agent that terminates or stops it, or changed its configuration, rules or spool.
     Attackers do this to avoid detection.
-    False positives: editors and deployment tools that change rules. Add them to allowed_agent_change. SIGTERM from
-    service managers is not reported.
+    False positives: editors and deployment tools that change rules. SIGTERM from service managers is not reported.
     What to do: check whether the agent is still running. The alerts before this one are stored in the aggregator.
   condition: >
     ((evt.type in (kill, tkill, tgkill) and succeeded and evt.arg.pid = tiercel-agent and evt.arg.sig in (SIGKILL, SIGSTOP, SIGSEGV, SIGABRT))
@@ -127,7 +111,6 @@
      or (file_removed and fs.path.removed pmatch (/etc/tiercel, /var/lib/tiercel)))
     and not proc.name in (tiercel-agent, tiercel-certs, tiercel-aggrega)
     and not run_by_administration
-    and not allowed_agent_change
   output: Agent signalled or its files changed | signal=%evt.arg.sig file=%fs.path.written descriptor=%fd.name user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: ERROR
   tags: [host, process, filesystem, mitre_defense_evasion, T1562.001, T1562.006]
@@ -148,15 +131,12 @@
 - list: trusted_names
   items: [container_runtimes, dnf, yum, emerge, configuration_managers, logrotate, inetd, xinetd, tcpserver]
 
-- macro: allowed_trusted_name
-  condition: (never_true)
-
 - rule: Process took the name of a trusted program
   desc: >
     A process renamed itself to a thread of the kernel, a container runtime or a tool of the system, or was started with
     the name of such a tool from a temporary directory or through a link to a shell tool. Its only purpose is to be
     trusted by rules and by people.
-    False positives: installers that run such tools from a temporary directory. Add them to allowed_trusted_name.
+    False positives: installers that run such tools from a temporary directory.
     What to do: check the executable, and everything that the process and its children have done.
   condition: >
     ((evt.type = prctl and succeeded and evt.arg.arg2_str in (trusted_names) and not is_container_runtime and not proc.pname in (container_runtimes)
@@ -166,7 +146,6 @@
      or (program_started and proc.name in (trusted_names) and not is_genuine
          and (proc.exepath pmatch (scratch_directories) or evt.arg.filename pmatch (scratch_directories) or proc.script pmatch (scratch_directories)
               or basename(proc.exepath) in (shells, offline_programs))))
-    and not allowed_trusted_name
   output: Process took the name of a trusted program | name=%evt.arg.arg2_str user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: WARNING
   tags: [host, container, process, mitre_defense_evasion, T1036.005]
@@ -180,19 +159,15 @@
       - {evt.type: prctl, evt.arg.arg2_str: worker, proc.name: python3}
       - {evt.type: execve, proc.name: dnf, proc.exepath: /usr/bin/python3.11, proc.args: /usr/bin/dnf update}
 
-- macro: allowed_self_tracer
-  condition: (never_true)
-
 - rule: Program blocks debuggers
   desc: >
     A process requested to be traced by its parent, but was not started by a debugger. No other debugger can attach to
     it then. Packed malware uses this to prevent analysis.
-    False positives: some copy-protected programs, and debuggers with unusual names. Add them to allowed_self_tracer.
+    False positives: some copy-protected programs, and debuggers with unusual names.
     What to do: copy the executable.
   condition: >
     evt.type = ptrace and succeeded and evt.arg.request contains PTRACE_TRACEME
     and not proc.name in (debuggers) and not proc.pname in (debuggers)
-    and not allowed_self_tracer
   output: Program blocks debuggers | request=%evt.arg.request user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: NOTICE
   tags: [host, container, process, mitre_defense_evasion, T1622]
@@ -223,21 +198,17 @@
     quiet:
       - {evt.type: unlink, evt.arg.path: /tmp/a, proc.name: x}
 
-- macro: allowed_long_arguments
-  condition: (never_true)
-
 - rule: Arguments too long to be checked
   desc: >
     A shell, a relay tool, a search tool or a program in a temporary directory was started with more than 4,096 bytes of
     arguments. Rules see only these, so attackers pad a command line to hide the rest.
-    False positives: generated commands and long lists of files. Add them to allowed_long_arguments.
+    False positives: generated commands and long lists of files.
     What to do: read /proc/PID/cmdline if the process is still running, and check its children.
   condition: >
     program_started and proc.is_args_truncated = true
     and (is_shell or proc.name in (relay_tools, find, grep, egrep, fgrep, rg) or proc.exepath pmatch (scratch_directories))
     and not proc.pname in (make, gmake, ninja, xargs, find) and not proc.aname[2] in (make, gmake, ninja)
     and not run_by_administration
-    and not allowed_long_arguments
   output: Arguments too long to be checked | user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: NOTICE
   tags: [host, container, process, mitre_defense_evasion, T1027.010]
@@ -249,20 +220,16 @@
       - {evt.type: execve, proc.name: sh, proc.is_args_truncated: true, proc.pname: make}
       - {evt.type: execve, proc.name: ld, proc.exepath: /usr/bin/ld, proc.is_args_truncated: true}
 
-- macro: allowed_permission_change
-  condition: (never_true)
-
 - rule: Protection of a system file changed
   desc: >
     A system file was made writable for everybody, or a file was made immutable or lost that protection.
     Malware does that to return later, or to survive a cleanup.
-    False positives: hardening scripts that use chattr. Add them to allowed_permission_change.
+    False positives: hardening scripts that use chattr.
     What to do: check the file with ls -l and lsattr, and who has changed it since.
   condition: >
     ((evt.type in (chmod, fchmod, fchmodat) and evt.arg.mode contains S_IWOTH and not evt.arg.mode contains S_ISVTX and fs.path.name pmatch (/etc, /boot, binary_directories))
       or (program_started and proc.name = chattr and proc.args regex '(.* )?[-+=][A-Za-z]*[ia].*'))
     and not run_by_administration and not is_container_runtime and not run_by_image_builder
-    and not allowed_permission_change
   output: Protection of a system file changed | file=%fs.path.name mode=%evt.arg.mode user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
   priority: NOTICE
   tags: [host, container, filesystem, mitre_defense_evasion, T1222.002]
@@ -275,15 +242,12 @@
       - {evt.type: fchmodat, evt.arg.mode: S_IWUSR, fs.path.name: /etc/passwd}
       - {evt.type: execve, proc.name: chattr, proc.args: '+C /var/lib/images'}
 
-- macro: allowed_hidden_program
-  condition: (never_true)
-
 - rule: Hidden program started
   desc: >
     A program or script was started from a hidden file or directory in a temporary or system directory, where ls does
     not show it, or its path is made to deceive: a directory such as "...", a name that ends with a space or looks like
     that of a document, or the name of a system service in a temporary directory.
-    False positives: self-extracting applications. Add them to allowed_hidden_program.
+    False positives: self-extracting applications.
     What to do: copy the file, and look at the other hidden files beside it.
   condition: >
     program_started
@@ -295,7 +259,6 @@
     and not proc.program startswith /tmp/.mount_ and not proc.program startswith /tmp/.tmp
     and not (proc.program startswith /etc/.git/hooks/ and proc.aprogram = /usr/bin/etckeeper)
     and not run_by_administration
-    and not allowed_hidden_program
   output: Hidden program started | path=%proc.program user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
   priority: NOTICE
   tags: [host, container, process, mitre_defense_evasion, T1564.001, T1036.005, T1036.006, T1036.007]
@@ -309,19 +272,15 @@
       - {evt.type: execve, proc.program: /home/ann/.cargo/bin/cargo}
       - {evt.type: execve, proc.program: /tmp/build/.venv/bin/ruff}
 
-- macro: allowed_shell_copy
-  condition: (never_true)
-
 - rule: Shell copied
   desc: >
     The executable of a shell was copied. Attackers give the copy a harmless name or the setuid bit.
-    False positives: scripts that build a chroot or an initial RAM disk. Add them to allowed_shell_copy.
+    False positives: scripts that build a chroot or an initial RAM disk.
     What to do: find the copy from the command line, and check its permissions.
   condition: >
     file_opened_to_read and fd.name in (/bin/sh, /bin/bash, /bin/dash, /bin/zsh, /usr/bin/sh, /usr/bin/bash, /usr/bin/dash, /usr/bin/zsh)
     and proc.name in (cp, install, dd, cat) and not proc.aname in (mkinitramfs, dracut)
     and not run_by_administration and not is_container_runtime and not run_by_image_builder
-    and not allowed_shell_copy
   output: Shell copied | file=%fd.name user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
   priority: NOTICE
   tags: [host, container, filesystem, mitre_defense_evasion, T1036.003]
@@ -331,14 +290,11 @@
     quiet:
       - {evt.type: openat, evt.is_open_read: true, fd.typechar: f, fd.name: /usr/bin/dash, proc.name: sha256sum}
 
-- macro: allowed_temporary_library
-  condition: (never_true)
-
 - rule: Library loaded from a temporary directory
   desc: >
     A basic program of the system loaded a shared library from a temporary directory, for example because of LD_PRELOAD.
     The code of the library runs under the name of that program.
-    False positives: test suites that preload a library. Add them to allowed_temporary_library.
+    False positives: test suites that preload a library.
     What to do: copy the library, and look for LD_PRELOAD in the environment of the parent.
   condition: >
     file_opened_to_read and fd.name pmatch (/tmp, /var/tmp, /dev/shm) and fd.name contains .so
@@ -346,7 +302,6 @@
     and proc.name in (offline_programs, shells, login_programs, account_tools, ssh, ssh-keygen, ssh-agent, openssl)
     and fd.name regex '.*[.]so([.][0-9]+)*'
     and not run_by_administration and not proc.aname in (mkinitramfs, dracut)
-    and not allowed_temporary_library
   output: Library loaded from a temporary directory | library=%fd.name user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
   priority: WARNING
   tags: [host, container, filesystem, mitre_defense_evasion, mitre_persistence, T1574.006]
@@ -357,20 +312,16 @@
       - {evt.type: openat, evt.is_open_read: true, fd.typechar: f, fd.name: /tmp/x.so, evt.arg.flags: O_RDONLY, proc.name: cp}
       - {evt.type: openat, evt.is_open_read: true, fd.typechar: f, fd.name: /tmp/x.so, evt.arg.flags: O_RDONLY|O_CLOEXEC, proc.name: java}
 
-- macro: allowed_loader_use
-  condition: (never_true)
-
 - rule: Program started through the dynamic loader
   desc: >
     The dynamic loader was told to run a file in a temporary directory. The process then has the name of the loader, and
     the file needs no permission to be executed.
-    False positives: test suites of C libraries. Add them to allowed_loader_use.
+    False positives: test suites of C libraries.
     What to do: treat the file in the command line as a program that was started, and copy it.
   condition: >
     program_started and proc.exepath contains /ld- and proc.exepath glob '*/ld-*.so*'
     and (proc.args[0] pmatch (scratch_directories) or (proc.cwd pmatch (scratch_directories) and proc.args[0] startswith ./))
     and not proc.pname = ldd and not run_by_administration
-    and not allowed_loader_use
   output: Program started through the dynamic loader | user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
   priority: NOTICE
   tags: [host, container, process, mitre_defense_evasion, T1218]
@@ -387,14 +338,11 @@
     (program_started and proc.name in (systemctl, service, rc-service) and proc.args regex '(.* )?(stop|disable|mask|kill)( .*)?'
      and not proc.args regex 'kill (-s |--signal[ =])(SIG)?(HUP|USR1|USR2)( --kill-whom?=main)? [^ ]+')
 
-- macro: allowed_firewall_change
-  condition: (never_true)
-
 - rule: Firewall disabled
   desc: >
     All rules of the firewall were removed, it was told to accept everything, or its service or its log was stopped.
     Attackers do that before they open a port or move to other hosts.
-    False positives: scripts that flush the rules before they load new ones. Add them to allowed_firewall_change.
+    False positives: scripts that flush the rules before they load new ones.
     What to do: list the current rules, and look for new listeners.
   condition: >
     program_started
@@ -404,7 +352,6 @@
          or (service_stopped and proc.args regex '(.* )?(firewalld|ufw|nftables|iptables)([.]service)?( .*)?'))
     and not proc.pname = systemd and not proc.aname in (firewalld, ufw, ufw-init, netfilter-persi)
     and not run_by_administration and not is_container_runtime and not run_by_image_builder
-    and not allowed_firewall_change
   output: Firewall disabled | user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
   priority: NOTICE
   tags: [host, container, network, mitre_defense_evasion, T1562.004]
@@ -422,9 +369,6 @@
 - list: security_services
   items: [rsyslogd, syslog-ng, syslogd, systemd-journal, auditd, falco, osqueryd, wazuh-agentd, falcon-sensor, auditbeat, filebeat, clamd]
 
-- macro: allowed_security_change
-  condition: (never_true)
-
 - macro: security_package_removed
   condition: >
     (program_started and origin.kind = login and proc.name in (apt, apt-get, dnf, yum, zypper)
@@ -434,7 +378,7 @@
   desc: >
     The system log, the audit log or a security service was stopped, killed or removed. Attackers do that so that
     their next steps leave no trace.
-    False positives: administrators who replace such a service. Add them to allowed_security_change.
+    False positives: administrators who replace such a service.
     What to do: start the service again, and find out what has happened since from the alerts of this login.
   condition: >
     ((service_stopped
@@ -446,7 +390,6 @@
      or security_package_removed)
     and not is_declared_automation and not run_by_configuration_manager and (security_package_removed or not run_by_package_manager)
     and not is_container_runtime and not run_by_image_builder
-    and not allowed_security_change
   output: Logging or security service stopped | victim=%evt.arg.pid user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
   priority: WARNING
   tags: [host, container, process, mitre_defense_evasion, T1562.001, T1562.012]
@@ -463,7 +406,7 @@
   desc: >
     A setting was opened for writing that controls SELinux, the randomisation of addresses, or who may trace processes
     and read kernel addresses. Exploits are easier without these protections.
-    False positives: hardening scripts, and people who debug. Add them to allowed_security_change.
+    False positives: hardening scripts, and people who debug.
     What to do: compare the value with that of another host.
   condition: >
     file_opened_to_write
@@ -471,7 +414,6 @@
                     /proc/sys/kernel/kptr_restrict, /proc/sys/vm/mmap_min_addr, /proc/sys/fs/suid_dumpable, /proc/sys/fs/protected_symlinks, /proc/sys/fs/protected_hardlinks)
     and not (proc.name in (systemd, systemd-sysctl, apport, apparmor_parser) and is_genuine) and not (proc.name = sysctl and proc.args regex '(-[a-z] )*(-p|--system|--load).*')
     and not run_by_administration and not is_container_runtime
-    and not allowed_security_change
   output: Protection of the kernel changed | file=%fd.name user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
   priority: NOTICE
   tags: [host, container, filesystem, mitre_defense_evasion, T1562.001]
@@ -481,14 +423,11 @@
     quiet:
       - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, fd.name: /proc/sys/kernel/kptr_restrict, proc.name: sysctl, proc.args: --system}
 
-- macro: allowed_time_change
-  condition: (never_true)
-
 - rule: Time of a file forged
   desc: >
     A program, a library, a log or a key was given a chosen modification time, or somebody in a login gave any file the
     time of a system file. Attackers do that so that their files look old.
-    False positives: programs that copy files with their times. Add them to allowed_time_change.
+    False positives: programs that copy files with their times.
     What to do: use stat: the change time of the file cannot be set.
   condition: >
     evt.type in (utime, utimes, futimesat, utimensat) and succeeded and evt.arg.times = given
@@ -497,7 +436,6 @@
          or (proc.name = touch and fs.path.name pmatch (/var/log, /usr/local/lib) and proc.args regex '(.* )?(-[achm]*[dtr]|--date|--ref).*')
          or (proc.name = touch and origin.kind = login and proc.args regex '(.* )?(-[acm]*r ?|--reference[ =])/(s?bin|usr|lib|etc)/.*'))
     and not run_by_administration and not is_container_runtime and not run_by_image_builder
-    and not allowed_time_change
   output: Time of a file forged | file=%fs.path.name user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
   priority: NOTICE
   tags: [host, container, filesystem, mitre_defense_evasion, T1070.006]
@@ -509,19 +447,15 @@
       - {evt.type: utimensat, evt.arg.times: now, fs.path.name: /etc/nologin, proc.name: touch}
       - {evt.type: utimensat, evt.arg.times: given, fs.path.name: /srv/a, proc.name: python3}
 
-- macro: allowed_device_directory_writer
-  condition: (never_true)
-
 - rule: File hidden among the devices
   desc: >
     A regular file was created in /dev or in a hidden directory below it. Rootkits keep their files there, because few
     people and scanners look.
-    False positives: a mistyped or missing device, such as /dev/nul. Add others to allowed_device_directory_writer.
+    False positives: a mistyped or missing device, such as /dev/nul.
     What to do: read the file, and check the program that has written it.
   condition: >
     file_opened_to_write and evt.is_open_create = true and (fd.directory = /dev or fd.name startswith /dev/.)
     and not run_by_administration and not is_container_runtime
-    and not allowed_device_directory_writer
   output: File hidden among the devices | file=%fd.name user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
   priority: NOTICE
   tags: [host, container, filesystem, mitre_defense_evasion, T1564.001]

@@ -247,19 +247,15 @@
     webhook.site, api.telegram.org
     ]
 
-- macro: allowed_anonymous_service
-  condition: (never_true)
-
 - rule: Anonymous web service used for a transfer
   desc: >
     A transfer or relay tool was given the address of a service at which anybody can leave and fetch data. Attackers put
     their commands and stolen files there, because firewalls allow these addresses. Only the command line shows the name.
-    False positives: people who share a log, and scripts that notify a chat. Add them to allowed_anonymous_service.
+    False positives: people who share a log, and scripts that notify a chat.
     What to do: look at what was sent or fetched, and at the parent of the process.
   condition: >
     program_started and (proc.name in (file_transfer_tools) or proc.name in (relay_tools))
     and proc.args icontains anyof (anonymous_services)
-    and not allowed_anonymous_service
   output: Anonymous web service used for a transfer | user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
   priority: NOTICE
   tags: [host, container, network, mitre_exfiltration, mitre_command_and_control, T1567, T1102]
@@ -270,14 +266,11 @@
     quiet:
       - {evt.type: execve, proc.name: curl, proc.args: 'https://profile.io/a'}
 
-- macro: allowed_archive_stream
-  condition: (never_true)
-
 - rule: Sensitive directory packed into a stream
   desc: >
     In a login, /etc, a home directory or a directory of keys was packed, and the archive was written to a pipe or a
     connection. Such an archive leaves the host without ever being a file.
-    False positives: backups that another host fetches over SSH. Add them to allowed_archive_stream.
+    False positives: backups that another host fetches over SSH.
     What to do: check the address of the login, and treat the secrets in the directory as known to its owner.
   condition: >
     program_started and proc.name in (tar, cpio, zip) and origin.kind = login and proc.stdout.type in (pipe, unix, ipv4, ipv6)
@@ -285,7 +278,6 @@
          or (proc.name in (tar, cpio) and proc.args regex '(.* )?(-?[a-z]*c[a-z]*|--create)( .*)?' and not proc.args regex '(.* )?(-?[a-z]*f |--file[ =])[^-].*'))
     and (proc.args regex '.* ((/|-C / )(etc|root|home)|/home/[^/ ]+|/etc/ssh|[^ ]*[.](ssh|aws|kube|gnupg)[^ ]*)/?( .*)?' or proc.cwd in (/etc/, /root/.ssh/))
     and not run_by_administration and not is_backup_or_audit
-    and not allowed_archive_stream
   output: Sensitive directory packed into a stream | user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
   priority: NOTICE
   tags: [host, network, mitre_exfiltration, mitre_collection, T1048, T1560.001]
@@ -297,21 +289,16 @@
     quiet:
       - {evt.type: execve, proc.name: tar, proc.args: czf /srv/etc.tgz /etc, origin.kind: login, proc.stdout.type: pipe}
 
-- macro: allowed_redirected_transfer
-  condition: (never_true)
-
 - rule: File sent through a redirection
   desc: >
     A tool that reads files was started with a connection as its output, as in "cat FILE >/dev/tcp/HOST/PORT". Data
     leaves the host in this way without any transfer tool.
-    False positives: scripts that send a file to a printer or to a collector of metrics. Add them to
-    allowed_redirected_transfer.
+    False positives: scripts that send a file to a printer or to a collector of metrics.
     What to do: note the remote address, and find the file in the command line.
   condition: >
     program_started and proc.stdout.type in (ipv4, ipv6) and proc.name in (cat, dd, tar, gzip, xz, zstd, base64, head, tail)
     and ((proc.args != '' and not proc.args contains /dev/null) or (proc.stdin.type = file and not proc.stdin.name startswith /dev/))
     and not is_started_by_socket and not run_by_administration and not is_backup_or_audit
-    and not allowed_redirected_transfer
   output: File sent through a redirection | connection=%proc.stdout.name user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
   priority: WARNING
   tags: [host, container, network, mitre_exfiltration, T1048.003]

@@ -11,14 +11,11 @@
     (program_started and ((proc.name in (curl, wget) and proc.args regex '(.* )?(-[a-zA-Z]*T|--upload-file|--post-file|--body-file|[^ ]*@[-/.]|(-[a-zA-Z]*[dF]|--data[a-z-]*|--form|--json) ?([^ =]*=)?[@<]).*')
                           or (proc.name in (relay_tools) and proc.stdin.type in (pipe, file) and not proc.stdin.name startswith /dev/)))
 
-- macro: allowed_download
-  condition: (never_true)
-
 - correlation: Downloaded file run
   desc: >
     A file that a transfer tool had written was started, under any name. This is how most malware gets onto a host.
     Scripts count here only in temporary directories, and not if a shell reads them from its input or with `source`.
-    False positives: installers that people download and run. Add them to allowed_download.
+    False positives: installers that people download and run.
     What to do: find the address in the command line of the first step, and copy the file.
   within: 10m
   by: [fs.key]
@@ -27,7 +24,6 @@
     - condition: >
         (program_started or (file_opened_to_read and fd.name pmatch (scratch_directories) and proc.script exists and fd.name = val(proc.script)))
         and not run_by_administration and not run_by_image_builder
-        and not allowed_download
   output: Downloaded file run | file=%step1.fd.name download=%step1.proc.cmdline user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
   priority: ERROR
   tags: [host, container, process, mitre_execution, mitre_command_and_control, T1105, T1204.002]
@@ -45,13 +41,10 @@
       - - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, fs.key: a, proc.name: curl}
         - {evt.type: openat, evt.is_open_read: true, fd.typechar: f, fs.key: a, fd.name: /tmp/data, proc.script: /srv/job.py}
 
-- macro: allowed_script_download
-  condition: (never_true)
-
 - correlation: Downloaded script run
   desc: >
     A script that a transfer tool had written outside of the temporary directories was started under the same name.
-    False positives: installers that people download and run. Add them to allowed_script_download.
+    False positives: installers that people download and run.
     What to do: find the address in the command line of the first step, and read the script.
   within: 10m
   steps:
@@ -60,7 +53,6 @@
     - condition: >
         program_started and proc.script exists and not proc.script pmatch (scratch_directories)
         and not run_by_administration and not run_by_image_builder
-        and not allowed_script_download
       by: [container.id, proc.script]
   output: Downloaded script run | file=%proc.script download=%step1.proc.cmdline user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
   priority: WARNING
@@ -80,7 +72,7 @@
 - correlation: Redirected download run
   desc: >
     The output of a transfer tool was redirected to a file, which was then started under the same name.
-    False positives: installers that people download and run. Add them to allowed_download.
+    False positives: installers that people download and run.
     What to do: find the address in the command line of the first step, and copy the file.
   within: 10m
   steps:
@@ -89,7 +81,6 @@
     - condition: >
         program_started
         and not run_by_administration and not run_by_image_builder
-        and not allowed_download
       by: [container.id, proc.exepath]
   output: Redirected download run | file=%proc.exepath download=%step1.proc.cmdline user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
   priority: ERROR
@@ -105,7 +96,7 @@
 - correlation: Redirected download run as a script
   desc: >
     The output of a transfer tool was redirected to a file, which was then run by an interpreter under the same name.
-    False positives: installers that people download and run. Add them to allowed_download.
+    False positives: installers that people download and run.
     What to do: find the address in the command line of the first step, and copy the file.
   within: 10m
   steps:
@@ -114,7 +105,6 @@
     - condition: >
         program_started and proc.script exists
         and not run_by_administration and not run_by_image_builder
-        and not allowed_download
       by: [container.id, proc.script]
   output: Redirected download run as a script | file=%proc.script download=%step1.proc.cmdline user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
   priority: WARNING
@@ -139,12 +129,12 @@
   desc: >
     A transfer tool wrote to a pipe from which a shell or an interpreter took its commands. Nobody has stored or
     verified them. Malware is often installed in this way, but also some software.
-    False positives: people who follow installation instructions. Add them to allowed_download_and_run.
+    False positives: people who follow installation instructions.
     What to do: download the file in an isolated environment and check its content.
   within: 1m
   ordered: false
   steps:
-    - condition: program_started and is_downloader and proc.stdout.type = pipe and not allowed_download_and_run
+    - condition: program_started and is_downloader and proc.stdout.type = pipe
       by: [proc.stdout.name]
     - condition: pipe_is_run and not run_by_administration and not run_by_image_builder
       by: [proc.stdin.name]
@@ -165,13 +155,13 @@
 - correlation: Download run through a substitution
   desc: >
     A transfer tool wrote to a pipe, while a shell or an interpreter with the same parent ran a pipe as its script.
-    False positives: people who follow installation instructions. Add them to allowed_download_and_run.
+    False positives: people who follow installation instructions.
     What to do: download the file in an isolated environment and check its content.
   within: 2s
   ordered: false
   by: [proc.pkey]
   steps:
-    - condition: program_started and is_downloader and proc.stdout.type = pipe and not allowed_download_and_run
+    - condition: program_started and is_downloader and proc.stdout.type = pipe
     - condition: program_started and (is_shell or is_interpreter) and proc.args[0] startswith /dev/fd/ and not run_by_administration and not run_by_image_builder
   output: Download run through a substitution | download=%step1.proc.cmdline user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid parent=%proc.pname gparent=%proc.aname[2]
   priority: WARNING
@@ -190,21 +180,18 @@
      and ((proc.name in (base64, base32, basenc, openssl, gpg, gzip, xz, bzip2) and proc.args regex '(.* )?(-[a-z]*[dD][a-z]*|--decode|--decrypt|--decompress)( .*)?')
           or (proc.name = xxd and proc.args contains -r) or proc.name in (rev, uudecode)))
 
-- macro: allowed_decoded_program
-  condition: (never_true)
-
 - correlation: Decoded text piped into a shell
   desc: >
     A decoder such as base64 wrote to a pipe from which a shell or an interpreter took its commands. Attackers encode
     commands to hide them from logs and filters.
-    False positives: tools that encode a script to avoid quoting. Add them to allowed_decoded_program.
+    False positives: tools that encode a script to avoid quoting.
     What to do: decode the text from the command line of the parent, and check what the shell has started.
   within: 1m
   ordered: false
   steps:
     - condition: decoder_started and proc.stdout.type = pipe
       by: [proc.stdout.name]
-    - condition: pipe_is_run and not run_by_administration and not run_by_image_builder and not allowed_decoded_program
+    - condition: pipe_is_run and not run_by_administration and not run_by_image_builder
       by: [proc.stdin.name]
   output: Decoded text piped into a shell | decoder=%step1.proc.cmdline shell=%step2.proc.cmdline user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid parent=%proc.pname gparent=%proc.aname[2]
   priority: WARNING
@@ -221,13 +208,13 @@
   desc: >
     The output of a decoder such as base64 was redirected to a file, which was then started. Attackers bring programs
     onto a host as text in this way.
-    False positives: self-extracting installers. Add them to allowed_decoded_program.
+    False positives: self-extracting installers.
     What to do: copy the file, and find out where the encoded text came from.
   within: 10m
   steps:
     - condition: decoder_started and not proc.name in (gzip, xz, bzip2) and proc.stdout.type = file and not proc.stdout.name in (/dev/null, /dev/tty)
       by: [container.id, proc.stdout.name]
-    - condition: program_started and not run_by_administration and not run_by_image_builder and not allowed_decoded_program
+    - condition: program_started and not run_by_administration and not run_by_image_builder
       by: [container.id, proc.program]
   output: Decoded file run | file=%proc.program decoder=%step1.proc.cmdline user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
   priority: WARNING
@@ -245,7 +232,7 @@
   desc: >
     An interpreter connected to a public address, created a file, and within seconds had a shell run a script that is
     not installed. Droppers in Python and Perl work like this.
-    False positives: installers and build tools. Add them to allowed_script_download.
+    False positives: installers and build tools.
     What to do: compare the created file with the script, and read the script.
   within: 10s
   steps:
@@ -256,7 +243,6 @@
     - condition: >
         program_started and basename(proc.exepath) in (shells) and proc.script exists and not proc.script pmatch (system_program_directories, /etc)
         and not run_by_administration and not run_by_image_builder
-        and not allowed_script_download
       by: [proc.akey]
   output: Script run after a download by an interpreter | script=%proc.script created=%step2.fd.name server=%step1.fd.sip client=%step1.proc.cmdline user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
   priority: NOTICE
@@ -274,7 +260,7 @@
   desc: >
     One script, or one program outside the system directories, read personal keys or credentials from two different
     directories. A client needs only its own kind; a credential stealer takes all.
-    False positives: deployment tools that use several clouds. Add them to allowed_personal_secret_reader.
+    False positives: deployment tools that use several clouds.
     What to do: check whether the process has uploaded data. If in doubt, rotate the credentials.
   within: 1m
   by: [proc.key]
@@ -283,7 +269,6 @@
         file_opened_to_read and personal_secret and not fd.name endswith .pub and not fd.name endswith /.netrc
         and (is_interpreter or not run_from_system_directory)
         and not run_by_administration and not is_backup_or_audit
-        and not allowed_personal_secret_reader
       count: 2
       distinct: [fd.directory]
   output: Several kinds of credentials read | file=%fd.name user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
@@ -297,14 +282,11 @@
       - - {evt.type: openat, evt.is_open_read: true, fd.typechar: f, fd.name: /root/.ssh/id_rsa, fd.directory: /root/.ssh, proc.name: python3, proc.key: a}
         - {evt.type: openat, evt.is_open_read: true, fd.typechar: f, fd.name: /root/.ssh/id_ecdsa, fd.directory: /root/.ssh, proc.name: python3, proc.key: a}
 
-- macro: allowed_shell_after_connection
-  condition: (never_true)
-
 - correlation: Shell after a connection
   desc: >
     An interpreter made a connection, and then it or a descendant started a shell that reads its commands from its
     input. This finds reverse shells that pass the data on themselves.
-    False positives: notebooks and editors with a terminal. Add them to allowed_shell_after_connection.
+    False positives: notebooks and editors with a terminal.
     What to do: note the remote address, and look at what the shell has started.
   within: 5s
   steps:
@@ -313,7 +295,6 @@
     - condition: >
         program_started and is_shell and (proc.args in (shells) or proc.args regex '((-[ilps]+|--norc|--noprofile|--login)( |$))*')
         and not run_by_administration and not run_by_image_builder
-        and not allowed_shell_after_connection
       by: [proc.akey]
   output: Shell after a connection | server=%step1.fd.sip port=%step1.fd.sport client=%step1.proc.cmdline user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
   priority: WARNING
@@ -436,14 +417,11 @@
       - - {evt.type: listen, fd.typechar: '4', proc.tree: a, proc.exepath: /tmp/p}
         - {evt.type: connect, evt.rawres: 0, fd.typechar: '4', fd.sip: 127.0.0.1, proc.tree: a, proc.exepath: /tmp/p}
 
-- macro: allowed_discovery
-  condition: (never_true)
-
 - correlation: Several discovery commands
   desc: >
     Five different commands that describe the system were run within a minute by a service account or in a container.
     Attackers first find out where they are.
-    False positives: people who debug a container, and support scripts. Add them to allowed_discovery.
+    False positives: people who debug a container, and support scripts.
     What to do: find the first process of the tree: it is a login, or the program that was exploited.
   within: 1m
   by: [proc.tree]
@@ -451,7 +429,6 @@
     - condition: >
         program_started and proc.name in (discovery_commands) and (is_service_account or in_container)
         and not run_by_administration and not run_by_image_builder and not container_is_starting
-        and not allowed_discovery
       count: 5
       distinct: [proc.name]
   output: Several discovery commands | commands=%correlation.count user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid parent=%proc.pname gparent=%proc.aname[2]
@@ -476,13 +453,10 @@
         - {evt.type: execve, proc.tree: a, user.name: ann, proc.name: ip}
         - {evt.type: execve, proc.tree: a, user.name: ann, proc.name: dpkg-query}
 
-- macro: allowed_password_check
-  condition: (never_true)
-
 - correlation: Passwords guessed
   desc: >
     Within two minutes, su or login failed four times, or sudo was given a password on its input four times.
-    False positives: scripts that pipe a password into sudo. Add them to allowed_password_check.
+    False positives: scripts that pipe a password into sudo.
     What to do: find the process that starts them, and check whether an attempt has succeeded.
   within: 2m
   by: [container.id, user.loginuid]
@@ -492,7 +466,6 @@
           or (program_started and proc.name = sudo and proc.args regex '(-[ugp] [^ ]+ |-[^ ]+ )*(-[a-zA-Z]*S[a-zA-Z]*|--stdin)( .*)?'
               and not proc.args startswith '-H -S -n '))
         and not run_by_administration
-        and not allowed_password_check
       count: 4
   output: Passwords guessed | attempts=%correlation.count user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name exe=%proc.exepath pid=%proc.pid parent=%proc.pname gparent=%proc.aname[2]
   priority: WARNING
@@ -508,12 +481,12 @@
   desc: >
     Within two minutes, sshpass was started with five different passwords. Attackers try lists of known
     credentials in this way.
-    False positives: scripts that log in to devices with their own passwords. Add them to allowed_password_check.
+    False positives: scripts that log in to devices with their own passwords.
     What to do: check the targets in the command lines for a login that has succeeded.
   within: 2m
   by: [proc.tree]
   steps:
-    - condition: program_started and proc.name = sshpass and proc.args[0] startswith -p and not run_by_administration and not allowed_password_check
+    - condition: program_started and proc.name = sshpass and proc.args[0] startswith -p and not run_by_administration
       count: 5
       distinct: ['proc.args[0]', 'proc.args[1]']
   output: Logins tried with many passwords | attempts=%correlation.count user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid parent=%proc.pname gparent=%proc.aname[2]
@@ -525,15 +498,11 @@
     quiet:
       - - {repeat: 5, evt.type: execve, proc.name: sshpass, 'proc.args[0]': -p, 'proc.args[1]': word, proc.tree: a}
 
-- macro: allowed_mass_rename
-  condition: (never_true)
-
 - correlation: Many files given a new suffix
   desc: >
     The processes of one tree added a suffix to the names of 200 files within a minute. Ransomware marks in this way
     what it has encrypted.
-    False positives: batch conversions, and programs that keep a copy of each file that they change. Add them to
-    allowed_mass_rename.
+    False positives: batch conversions, and programs that keep a copy of each file that they change.
     What to do: stop the process at once, and look at the content of a renamed file.
   within: 1m
   by: [proc.tree]
@@ -542,7 +511,6 @@
         file_renamed and fs.path.written startswith concat(fs.path.removed, '.')
         and not fs.path.written regex '.*[.]([0-9]+|bak|orig|old|tmp|deleted|done|processed)'
         and not run_by_administration and not run_by_image_builder and not is_container_runtime
-        and not allowed_mass_rename
       count: 200
       distinct: [fs.path.removed]
   output: Many files given a new suffix | files=%correlation.count user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name exe=%proc.exepath pid=%proc.pid parent=%proc.pname gparent=%proc.aname[2]
@@ -555,15 +523,11 @@
       - - {repeat: 200, evt.type: rename, proc.tree: a, fs.path.removed: /srv/$n/a.pdf.part, fs.path.written: /srv/$n/a.pdf}
       - - {repeat: 200, evt.type: rename, proc.tree: a, fs.path.removed: /var/log/$n.log, fs.path.written: /var/log/$n.log.1}
 
-- macro: allowed_mass_encryption
-  condition: (never_true)
-
 - correlation: Many files encrypted
   desc: >
     The processes of one tree started OpenSSL or GnuPG to encrypt 20 different files within a minute. Ransomware that is
     a shell script works in this way.
-    False positives: backups that encrypt each file by itself. Declare them as backup jobs, or add them to
-    allowed_mass_encryption.
+    False positives: backups that encrypt each file by itself. Declare them as backup jobs, or add an exception.
     What to do: stop the process tree at once. The command line or a parent process may still have the key.
   within: 1m
   by: [proc.tree]
@@ -573,7 +537,6 @@
         and ((proc.name = openssl and proc.args regex '(enc|aes[-a-z0-9]*|chacha20) (.* )?-in .*' and not proc.args regex '.* -d( .*)?')
              or (proc.name = gpg and proc.args regex '(.* )?(-[ce]|--symmetric|--encrypt) .*'))
         and not run_by_administration and not is_backup_or_audit
-        and not allowed_mass_encryption
       count: 20
       distinct: [proc.args]
   output: Many files encrypted | files=%correlation.count user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
@@ -585,14 +548,11 @@
     quiet:
       - - {repeat: 20, evt.type: execve, proc.tree: a, proc.name: openssl, proc.args: enc -d -aes256 -in /srv/$n.enc}
 
-- macro: allowed_transient_program
-  condition: (never_true)
-
 - correlation: Program written, run and deleted
   desc: >
     A script or a transfer tool wrote a binary into a temporary directory, which was started and then deleted. Malware
     does that so that no file can be examined.
-    False positives: self-extracting installers. Add them to allowed_transient_program.
+    False positives: self-extracting installers.
     What to do: if the process still runs, copy /proc/PID/exe.
   within: 10m
   steps:
@@ -604,7 +564,6 @@
       by: [container.id, proc.exepath]
     - condition: >
         file_removed and fs.path.removed pmatch (scratch_directories)
-        and not allowed_transient_program
       by: [container.id, fs.path.removed]
   output: Program written, run and deleted | file=%fs.path.removed writer=%step1.proc.cmdline run=%step2.proc.cmdline user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
   priority: WARNING
@@ -619,14 +578,11 @@
         - {evt.type: execve, container.id: host, proc.exepath: /tmp/x}
         - {evt.type: unlinkat, container.id: host, fs.path.removed: /tmp/x}
 
-- macro: allowed_service_stop
-  condition: (never_true)
-
 - correlation: Several services stopped
   desc: >
     Five different commands stopped services within a minute. Ransomware frees the files of databases in this
     way, and miners end their rivals and the monitoring. One command that names several services counts once.
-    False positives: maintenance scripts. Add them to allowed_service_stop.
+    False positives: maintenance scripts.
     What to do: check which services are down, and what the process tree has done since.
   within: 1m
   by: [proc.tree]
@@ -634,7 +590,6 @@
     - condition: >
         program_started and proc.name = systemctl and proc.args regex '(-[^ ]+ )*stop .*'
         and not run_by_administration and not run_by_image_builder
-        and not allowed_service_stop
       count: 5
       distinct: [proc.args]
   output: Several services stopped | services=%correlation.count user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid parent=%proc.pname gparent=%proc.aname[2]
@@ -649,13 +604,10 @@
       - - {evt.type: execve, proc.name: systemctl, proc.args: 'stop db$n', repeat: 3, proc.tree: a}
         - {evt.type: execve, proc.name: systemctl, proc.args: 'disable db$n', repeat: 3, proc.tree: a}
 
-- macro: allowed_account_removal
-  condition: (never_true)
-
 - correlation: Several accounts removed or locked
   desc: >
     Three accounts were deleted or locked within a minute. Attackers shut out those who could stop them.
-    False positives: scripts that remove the accounts of former staff. Add them to allowed_account_removal.
+    False positives: scripts that remove the accounts of former staff.
     What to do: check that the administrators can still log in, and restore the accounts.
   within: 1m
   by: [proc.tree, proc.name]
@@ -663,7 +615,6 @@
     - condition: >
         program_started and (proc.name = userdel or (proc.name in (passwd, usermod) and proc.args regex '(.* )?(-[lL]|--lock) .*' and not (proc.name = usermod and proc.args contains '-l ')))
         and not run_by_administration and not run_by_image_builder
-        and not allowed_account_removal
       count: 3
       distinct: [proc.args]
   output: Several accounts removed or locked | accounts=%correlation.count user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid parent=%proc.pname gparent=%proc.aname[2]
@@ -679,14 +630,11 @@
         - {evt.type: execve, proc.name: usermod, proc.args: '-L ann', proc.tree: a}
         - {evt.type: execve, proc.name: userdel, proc.args: ann, proc.tree: a}
 
-- macro: allowed_install_download
-  condition: (never_true)
-
 - correlation: Install script of a package uses the network
   desc: >
     While a package manager of a programming language installed packages, a script started a transfer or relay tool.
     Malicious packages fetch their payload or send secrets in this way.
-    False positives: packages that download a prebuilt program. Add them to allowed_install_download.
+    False positives: packages that download a prebuilt program.
     What to do: find the package from the current directory, and check the address.
   within: 30m
   steps:
@@ -696,7 +644,6 @@
       by: [proc.key]
     - condition: >
         program_started and (is_downloader or proc.name in (relay_tools))
-        and not allowed_install_download
       by: [proc.akey]
   output: Install script of a package uses the network | installation=%step1.proc.cmdline user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
   priority: WARNING
@@ -711,14 +658,11 @@
       - - {evt.type: execve, proc.name: npm, proc.args: 'node /usr/bin/npm test', proc.key: a}
         - {evt.type: execve, proc.name: curl, proc.args: 'localhost', proc.akey: [b, a]}
 
-- macro: allowed_upload
-  condition: (never_true)
-
 - correlation: Archive of sensitive files uploaded
   desc: >
     In one process tree, configuration, home directories, keys or a database were packed, and a file was sent to a web
     server or over a raw connection. Both can also be the ends of a pipe.
-    False positives: backup scripts, and other archives that are written to these directories. Add them to allowed_upload.
+    False positives: backup scripts, and other archives that are written to these directories.
     What to do: check the destination, and treat the secrets in the archive as known to its owner.
   within: 5m
   ordered: false
@@ -732,7 +676,6 @@
     - condition: >
         upload_started
         and not run_by_administration
-        and not allowed_upload
   output: Archive of sensitive files uploaded | archive=%step1.proc.cmdline upload=%step2.proc.cmdline user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid parent=%proc.pname gparent=%proc.aname[2]
   priority: NOTICE
   tags: [host, container, network, mitre_exfiltration, mitre_collection, T1048, T1560.001]
@@ -755,7 +698,7 @@
   desc: >
     In one process tree, a file was encoded as text or cut into parts, and data was sent to a web server or over a raw
     connection. Attackers do that to pass filters and limits of size.
-    False positives: scripts that put a file into a request to an API. Add them to allowed_upload.
+    False positives: scripts that put a file into a request to an API.
     What to do: check the destination, and treat the file as known to its owner.
   within: 30s
   ordered: false
@@ -768,7 +711,6 @@
     - condition: >
         upload_started
         and not run_by_administration
-        and not allowed_upload
   output: Encoded or split file uploaded | preparation=%step1.proc.cmdline upload=%step2.proc.cmdline user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid parent=%proc.pname gparent=%proc.aname[2]
   priority: NOTICE
   tags: [host, container, network, mitre_exfiltration, mitre_command_and_control, T1030, T1132.001]

@@ -417,10 +417,9 @@ impl MergedItems {
     fn warn_of_name_clash(&mut self, subject: &Subject<'_>, existing: &Scalar) {
         let (name, file) = (existing.value(), &existing.file.name);
         let is_builtin = file.starts_with(BUILTIN_DIRECTORY) && !file.ends_with(COMMON_MACROS_FILE);
-        // Users are meant to redefine `allowed_*` and `expected_*`. Redefining `never_true` is
+        // Users are meant to redefine `expected_*`. Redefining `never_true` is
         // harmless, because Falco's rules define that macro as the built-in rules do.
-        let is_meant_to_be_replaced =
-            name == "never_true" || name.starts_with("allowed_") || name.starts_with("expected_");
+        let is_meant_to_be_replaced = name == "never_true" || name.starts_with("expected_");
 
         if is_builtin && !is_meant_to_be_replaced && subject.node.get("override").is_none() {
             let message = format!(
