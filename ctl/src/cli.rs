@@ -187,10 +187,11 @@ mod tests {
     }
 
     #[test]
-    fn all_hosts_needs_a_silence() {
-        let resolve = "incidents resolve --row 1f --classification benign --all-hosts";
+    fn hosts_need_a_silence() {
+        let resolve = "incidents resolve --row 1f --classification benign --hosts *";
         assert!(!parses(resolve));
         assert!(parses(&format!("{resolve} --silence 30days")));
+        assert!(parses(&format!("{resolve} --silence forever")));
     }
 
     #[test]

@@ -12,6 +12,7 @@ Usage: lab.sh COMMAND
   up                               start the lab, after removing a previous one
   down                             stop the lab and remove everything of it
   scenario NAME...                 play scenarios: $(scenario_names | xargs)
+  intrude NAME CLIENT USER         play a login intrusion from another client and account
   login CLIENT USER@HOST [COMMAND] log in from the client A, B, C or D
   on HOST COMMAND...               run a command as root, outside of any login or service
   cron HOST USER COMMAND           let cron run a command now
@@ -37,6 +38,10 @@ scenario() { # scenario NAME...
     (source "$scripts/scenarios/$name.sh") </dev/null
   done
   settle
+}
+
+intrude() { # intrude NAME CLIENT USER
+  intruder_client=$2 intruder_user=$3 scenario "$1"
 }
 
 received() { # received [RECEIVER]
@@ -84,7 +89,7 @@ record() { # record FILE
 
 case ${1:-} in
   up | down | record) ;;
-  scenario | login | on | cron | outside | api | settle | alerts | received | web)
+  scenario | intrude | login | on | cron | outside | api | settle | alerts | received | web)
     [ -d "$lab/run" ] || fail "the lab is not running; run 'make lab'"
     ;;
   *)

@@ -193,6 +193,18 @@ fn count_pages(lab: &Lab) -> usize {
     BTreeSet::from_iter(triggers.map(|event| text(&event["dedup_key"]))).len()
 }
 
+/// Resolves and silences the only open row. The "This is expected" dialog makes the same requests.
+fn mark_expected(lab: &Lab, options: &str) {
+    let rows = open_rows(lab);
+    assert_eq!(rows.len(), 1, "{:?}", names(&rows));
+
+    let key = text(&rows[0]["key"]);
+    let command = format!(
+        "outside tiercelctl incidents resolve --row={key} --classification=benign {options}"
+    );
+    lab.run(&Vec::from_iter(command.split(' '))).unwrap();
+}
+
 fn details(lab: &Lab, row: &Value) -> Value {
     let id = text(&row["incidents"][0]["id"]);
     lab.get(&format!("/api/v1/incidents/{id}")).unwrap()
@@ -311,27 +323,7 @@ fn nightly_backup_takes_one_decision_and_the_same_command_in_a_login_still_pages
     assert_eq!(rows[0]["total"], 3);
     assert_eq!(count_pages(&lab), 1);
 
-    // The web UI and `incidents resolve --silence` make these requests for one decision.
-    let ids = Vec::from_iter(
-        items(&rows[0]["incidents"])
-            .iter()
-            .map(|incident| &incident["id"]),
-    );
-    let proposal = lab
-        .post(
-            "/api/v1/incidents/silence-proposal",
-            &json!({"incidents": ids}),
-        )
-        .unwrap();
-    decide_about_open_rows(
-        &lab,
-        json!({"action": "resolve", "classification": "benign"}),
-    );
-    let [silence] = items(&proposal["silences"]) else {
-        panic!("expected one silence: {proposal:#}");
-    };
-    let silence = json!({"matchers": silence["matchers"], "endsAt": proposal["ends_at"], "comment": "backup"});
-    lab.post("/api/v2/silences", &silence).unwrap();
+    mark_expected(&lab, "--silence=forever");
 
     assert!(!lab.play("backup").unwrap().is_empty());
     assert_eq!(names(&open_rows(&lab)), [] as [&str; 0]);
@@ -342,6 +334,49 @@ fn nightly_backup_takes_one_decision_and_the_same_command_in_a_login_still_pages
     let login = format!("db-1, login of alice from {}", Lab::C);
     assert_eq!(names(&open_rows(&lab)), [login]);
     assert_eq!(count_pages(&lab), 2);
+}
+
+#[test]
+fn expected_work_is_quiet_and_intrusions_still_page() {
+    let Some(lab) = start_or_skip("expected work in the lab") else {
+        return;
+    };
+
+    lab.play("backup").unwrap();
+    mark_expected(&lab, "--silence=forever");
+    lab.log_in("A", "alice@web-1", "sudo grep -c deploy /etc/shadow")
+        .unwrap();
+    mark_expected(&lab, "--silence=30days --administration --hosts=*");
+    assert_eq!(items(&lab.get("/api/v2/silences").unwrap()).len(), 2);
+
+    // Alice now triggers other rules too, and works on db-1 and app-1 for the first time.
+    let pages = count_pages(&lab);
+    for scenario in ["backup", "administration"] {
+        assert!(!lab.play(scenario).unwrap().is_empty());
+    }
+    assert_eq!(names(&open_rows(&lab)), [] as [&str; 0]);
+    assert_eq!(count_pages(&lab), pages);
+
+    // Client A is Alice's own, and B is in her network.
+    for (scenario, client, user) in [
+        ("long-intrusion", "A", "alice"),
+        ("stolen-key", "C", "alice"),
+        ("stolen-key", "B", "alice"),
+        ("quiet-intruder", "D", "deploy"),
+        ("quiet-intruder", "B", "alice"),
+    ] {
+        let pages = count_pages(&lab);
+        lab.run(&["intrude", scenario, client, user]).unwrap();
+        assert!(count_pages(&lab) > pages, "{scenario} from {client}");
+
+        let timeline = details(&lab, &open_rows(&lab)[0])["timeline"].take();
+        let shows_silenced = items(&timeline).iter().any(|it| it["silenced"] == true);
+        assert_eq!(shows_silenced, client == "A", "{timeline:#}");
+        decide_about_open_rows(
+            &lab,
+            json!({"action": "resolve", "classification": "true_positive"}),
+        );
+    }
 }
 
 #[test]

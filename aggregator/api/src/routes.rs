@@ -193,9 +193,9 @@ fn incidents() -> Vec<Endpoint> {
         route(
             POST,
             "/incidents/silence-proposal",
-            "Propose silences",
+            "Propose silence",
             Read,
-            incidents::propose_silences,
+            incidents::propose_silence,
         ),
         route(
             GET,

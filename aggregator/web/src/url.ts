@@ -96,9 +96,8 @@ export function incidentUrl(id: string): string {
 }
 
 /** Returns the URL of the form for a new silence, filled in with these values. */
-export function newSilenceUrl(matchers: string[], comment = ""): string {
+export function newSilenceUrl(matchers: string[]): string {
   const values = new URLSearchParams(matchers.map((matcher) => ["new", matcher]));
-  if (comment) values.set("comment", comment);
   return link("/silences", values);
 }
 

@@ -4,7 +4,9 @@ use std::time::{Duration, SystemTime};
 
 use anyhow::Context as _;
 use clap::{Args, Subcommand};
-use tiercel_rest::{Empty, NewSilence, Preview, Recurrence, Silence, SilenceAdded, SilenceState};
+use tiercel_rest::{
+    Empty, NO_END, NewSilence, Preview, Recurrence, Silence, SilenceAdded, SilenceState,
+};
 
 use crate::client::Client;
 use crate::output::{Output, message, warn};
@@ -209,7 +211,11 @@ fn table(silences: &[Silence]) -> Table {
         table.row(&[
             &silence.id,
             &state_text(silence),
-            &silence.ends_at,
+            if silence.ends_at.as_str() < NO_END {
+                &silence.ends_at
+            } else {
+                "never"
+            },
             &silence.alerts.to_string(),
             &silence.created_by,
             &matchers.join(", "),

@@ -67,7 +67,7 @@ pub(crate) struct Replay {
 }
 
 /// Returns the alerts of a scenario in `dev/lab/scenarios`, the oldest first.
-pub(crate) fn scenario(name: &str) -> impl Iterator<Item = &'static Alert> {
+pub fn scenario(name: &str) -> impl Iterator<Item = &'static Alert> {
     RECORDING
         .iter()
         .filter(move |(scenario, _)| scenario == name)

@@ -67,8 +67,7 @@ pub use findings::{
     StreamEvent, StreamStatus, View, Views,
 };
 pub use incidents::decisions::{
-    Decided, DecisionAction, NewDecision, NewSilenceProposal, ProposedSilence, SeenIncident,
-    SilenceProposal,
+    Decided, DecisionAction, NewDecision, NewSilenceProposal, SeenIncident, SilenceProposal,
 };
 pub use incidents::queue::{OmittedRows, Queue, QueueCounts, QueueIncident, QueueRow, QueueRule};
 pub use incidents::{
@@ -93,8 +92,8 @@ pub use search::{
     Field, FieldArgument, FieldType, Fields, Histogram, MinimumPriority, PageQuery, SearchQuery,
 };
 pub use silences::{
-    Matcher, NewSilence, Preview, Recurrence, Silence, SilenceAdded, SilenceState, SilenceStatus,
-    TopResource, TopRule,
+    Matcher, NO_END, NewSilence, Preview, Recurrence, Silence, SilenceAdded, SilenceState,
+    SilenceStatus, TopResource, TopRule,
 };
 pub use status::{
     Component, ComponentState, Counters, History, JoiningMember, Member, Node,

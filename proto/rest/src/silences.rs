@@ -9,6 +9,9 @@ use crate::incidents::Incident;
 use crate::search::Histogram;
 use crate::string_enum::string_enum;
 
+/// The end time of a silence that lasts until it's removed. Alertmanager clients require an end time.
+pub const NO_END: &str = "9999-01-01T00:00:00.000Z";
+
 /// A silence.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "camelCase")]
@@ -19,9 +22,11 @@ pub struct Silence {
     pub status: SilenceStatus,
     /// The matchers. An alert is silenced if it matches all of them.
     pub matchers: Vec<Matcher>,
+    /// The matchers as a sentence. Alertmanager does not have this key.
+    pub description: String,
     /// When the silence starts.
     pub starts_at: String,
-    /// When the silence ends.
+    /// When the silence ends. A time in the year 9999 means that it lasts until it's removed.
     pub ends_at: String,
     /// When the silence was last changed.
     pub updated_at: String,
@@ -88,7 +93,7 @@ pub struct NewSilence {
     pub matchers: Vec<String>,
     /// When the silence starts. Default: now, by the clock of the cluster.
     pub starts_at: Option<String>,
-    /// When the silence ends.
+    /// When the silence ends. A time in the year 9999 means that it lasts until it's removed.
     pub ends_at: String,
     /// Reason for the silence.
     pub comment: String,

@@ -22,7 +22,7 @@ use uuid::Uuid;
 
 use crate::auth::Principal;
 use crate::resources::audit::apply_user_action;
-use crate::resources::{incidents, search, to_rest};
+use crate::resources::{incidents, origin_silences, search, to_rest};
 use crate::server::body::{TEXT_BYTES_MAX, bounded_text, parse_time};
 use crate::server::consistency::Consistency;
 use crate::server::extract::{Json, Path, UrlQuery};
@@ -456,6 +456,7 @@ fn describe(silence: &Silence, now: UnixMillis) -> rest::Silence {
             state: to_rest::silence_state(silence.state(now)),
         },
         matchers: silence.matchers.iter().map(describe_matcher).collect(),
+        description: origin_silences::describe(silence.matchers.iter()),
         starts_at: rfc3339(silence.starts_at),
         ends_at: rfc3339(silence.ends_at),
         updated_at: rfc3339(silence.updated_at),

@@ -908,6 +908,7 @@ async fn silences_have_the_shape_that_tools_of_alertmanager_know() {
                  "text": "proc.name =~ \"tar|rsync\""},
                 {"name": "user.uid", "value": "< 1000", "isRegex": false, "isEqual": true, "text": "user.uid < 1000"},
             ],
+            "description": "Silences \"Read sensitive file\" where proc.name =~ \"tar|rsync\" and user.uid < 1000, on all hosts.",
             "startsAt": now, "endsAt": "2026-11-23T12:00:00.500Z", "updatedAt": now,
             "createdBy": "admin", "comment": "backup", "alerts": 0,
         }])

@@ -32,7 +32,7 @@ use tiercel_state::{
 use uuid::Uuid;
 
 use crate::resources::incidents::{self, DECIDED_MAX};
-use crate::resources::origin_silences::{self, Hosts};
+use crate::resources::origin_silences;
 use crate::server::body::bounded_text;
 use crate::server::extract::{Path, RawBody};
 use crate::server::query;
@@ -376,15 +376,7 @@ async fn origin_matchers(
         ..Filter::default()
     };
 
-    let proposal = origin_silences::propose(api, &[incident], selected, Hosts::All).await?;
-    if proposal.silences.is_empty() {
-        return Err(rejected(&proposal.omissions.join("; ")));
-    }
-    Ok(proposal
-        .silences
-        .into_iter()
-        .map(|silence| silence.matchers)
-        .collect())
+    origin_silences::cover(api, &incident, selected).await
 }
 
 /// Returns one line for each of the first incidents, with its origin and its rules.

@@ -25,6 +25,9 @@ const OVER_MAX: usize = 1_000;
 /// How long an expired silence is listed.
 const OVER_SHOWN_MS: u64 = 5 * 24 * 3_600_000;
 
+/// The start of the year 9999. A silence that ends then or later lasts until it's removed.
+const NO_END: UnixMillis = UnixMillis(253_370_764_800_000);
+
 /// Matchers that must all match. They are sent and stored as text.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(try_from = "Vec<String>", into = "Vec<String>")]
@@ -112,6 +115,11 @@ impl Silence {
     /// Describes the silence for the audit log.
     pub(crate) fn describe(&self) -> String {
         let minutes = self.ends_at.since_ms(self.starts_at).div_ceil(60_000);
+        let duration = if self.ends_at < NO_END {
+            format!("for {minutes} min")
+        } else {
+            "until removed".to_owned()
+        };
         let periods = self.recurrence.map(|period| {
             format!(
                 ", {} min of every {}",
@@ -120,7 +128,7 @@ impl Silence {
             )
         });
         format!(
-            "{} for {minutes} min{}: {}",
+            "{} {duration}{}: {}",
             self.matchers,
             periods.unwrap_or_default(),
             self.comment

@@ -88,6 +88,8 @@ export interface Silence {
   id: string;
   status: { state: "pending" | "active" | "expired" };
   matchers: { text: string }[];
+  /** The matchers as a sentence. */
+  description: string;
   startsAt: string;
   endsAt: string;
   createdBy: string;

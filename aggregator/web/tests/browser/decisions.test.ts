@@ -140,20 +140,21 @@ test("a backup on all hosts takes one decision, and the same command from a logi
   await page.goto("/");
   await page.getByRole("row", { name: /2 hosts, scheduled job/ }).focus();
   await page.keyboard.press("r");
-  await page.getByLabel("As expected").check();
-  await page.getByLabel("silence this rule from this origin").check();
+  await page.getByLabel("This is expected").check();
+  await dialog().getByText("would have hidden 2 alerts on web-1, web-3").waitFor();
+  await dialog().getByText("Matchers").click();
 
   const hostMatcher = dialog().locator("code", { hasText: "hostname" });
   expect(await hostMatcher.innerText()).toMatch(/web-1.*web-3/);
   await page.getByLabel("Reason").fill("Nightly backup");
   await checkAccessibility(page, "resolve-silence");
 
-  await page.getByLabel("Where").selectOption("On all hosts");
+  await page.getByRole("combobox", { name: "Hosts" }).selectOption("All hosts");
   await dialog()
     .getByText(/^Silences .*backup.* all hosts/)
     .waitFor();
-  await page.getByLabel("Expires after").selectOption("7 days");
-  const shownMatchers = await dialog().locator(".silence code").allInnerTexts();
+  await page.getByLabel("Duration").selectOption("7 days");
+  const shownMatchers = await dialog().locator(".silence-offer code").allInnerTexts();
   await pressResolve();
   await dialog().waitFor({ state: "detached" });
 
@@ -251,11 +252,10 @@ test.each(["queue", "page"])(
       await page.getByRole("heading", { name: "Timeline" }).waitFor();
     }
     await page.getByRole("button", { name: "Resolve…" }).click();
-    await page.getByLabel("As expected").check();
-    await page.getByLabel("from this origin").check();
+    await page.getByLabel("This is expected").check();
     await page.getByLabel("Reason").fill("Planned change");
     await dialog()
-      .getByText(/^Silences "File below/)
+      .getByText(/^Silences routine administration/)
       .waitFor();
     const silences = await api<Silence[]>("/v2/silences");
 
@@ -306,6 +306,52 @@ test("S fills in the form for a silence with the origin of a row", async () => {
     .getByText(/origin.address.*192.0.2.9/)
     .waitFor();
   await page.getByText("Matches alerts of 1 open incident").waitFor();
+});
+
+test("one dialog silences an administrator, whose alerts return in a later timeline", async () => {
+  const alice = login("alice", "192.0.2.10");
+  await send(alertOf("app-1", alice, "File below /etc written", "vim /etc/hosts"));
+  await openIncidentOn("app-1");
+  await page.getByRole("button", { name: "Resolve…" }).click();
+  await page.getByLabel("This is expected").check();
+  await page.getByLabel("Silenced rules").getByText("Sudo policy changed").waitFor();
+  expect(await page.getByLabel("Duration").inputValue()).toBe("30");
+
+  // An empty host list must not mean all hosts.
+  await page.getByRole("combobox", { name: "Hosts" }).selectOption("Custom…");
+  await dialog().getByText("empty or invalid").waitFor();
+  expect(await dialog().getByRole("button", { name: "Resolve" }).isDisabled()).toBe(true);
+
+  const description = /^Silences routine administration .* alice from 192.0.2.10, on app-\*\.$/;
+  await page.getByLabel("Custom hosts").fill("app-*");
+  await dialog().getByText(description).waitFor();
+  await dialog().getByText("would have hidden 1 alert on app-1").waitFor();
+  await page.getByLabel("Reason").fill("Alice runs the app servers");
+  await checkAccessibility(page, "resolve-administration");
+
+  await page.context().grantPermissions(["clipboard-read", "clipboard-write"]);
+  await page.getByRole("button", { name: "Copy as rule file" }).click();
+  await dialog().getByText("Copied.").waitFor();
+  const ruleFile = await page.evaluate(() => navigator.clipboard.readText());
+  expect(ruleFile).toContain('origin.address = "192.0.2.10"');
+
+  await page.getByLabel("Duration").selectOption("Until removed");
+  await pressResolve();
+  await dialog().waitFor({ state: "detached" });
+  await send(alertOf("app-2", alice, "Sudo policy changed", "visudo"));
+  expect(await incidentsOn("app-2")).toEqual([]);
+
+  await page.goto("/silences");
+  const row = page.getByRole("row", { name: /Alice runs.*when removed/ });
+  await row.getByText(description).waitFor();
+  await row.getByRole("button", { name: "Edit" }).click();
+  await page.getByText("lasts until removed").waitFor();
+  await checkAccessibility(page, "silences-expected");
+
+  await send(critical(alertOf("app-2", alice, "Shell on a network connection", "sh -i")));
+  await openIncidentOn("app-2");
+  await page.locator(".entries li", { hasText: /Sudo policy changed.*silenced/ }).waitFor();
+  await checkAccessibility(page, "incident-silenced");
 });
 
 // Only a flood makes such incidents, so this test changes the response of the cluster.

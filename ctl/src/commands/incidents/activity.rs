@@ -48,8 +48,9 @@ pub(super) fn timeline(details: &IncidentDetails) -> Table {
             };
             let object = entry.object.as_deref().filter(|it| !command.names(it));
             let object = object.map(|it| format!(" → {it}")).unwrap_or_default();
+            let silenced = if entry.silenced { " (silenced)" } else { "" };
             let alert = format!(
-                "  ! {}: {}{object}{count}",
+                "  ! {}: {}{object}{count}{silenced}",
                 entry.alert.priority, entry.alert.rule
             );
             table.row(&["", "", &alert]);

@@ -1,13 +1,14 @@
 //! `incidents acknowledge`, `resolve`, `reopen`, `assign` and `comment`.
 
-use std::time::{Duration, SystemTime};
+use std::time::SystemTime;
 
 use anyhow::{Context as _, bail, ensure};
 use clap::Args;
 use tiercel_cli::escape_controls;
 use tiercel_rest::{
     Classification, Decided, DecisionAction, Incident, IncidentStatus, Incidents, MissingHost,
-    NewDecision, NewSilence, NewSilenceProposal, SeenIncident, SilenceAdded, SilenceProposal,
+    NO_END, NewDecision, NewSilence, NewSilenceProposal, SeenIncident, SilenceAdded,
+    SilenceProposal,
 };
 
 use super::{INCIDENTS, activity};
@@ -46,13 +47,35 @@ pub(crate) struct ResolveArguments {
     #[arg(long, value_parser = ["true_positive", "benign", "false_positive"])]
     classification: String,
 
-    /// Also silence these rules from these origins for this time, such as 30days.
-    #[arg(long, value_parser = humantime::parse_duration, value_name = "DURATION")]
-    silence: Option<Duration>,
+    /// Also silence this activity from this origin, for a duration such as 30days, or `forever`.
+    #[arg(long, value_parser = parse_silence_end, value_name = "DURATION")]
+    silence: Option<String>,
 
-    /// Let the silence apply on all hosts, and not only on those of the incidents.
+    /// Silence a login's routine administration instead of only the rules that alerted.
     #[arg(long, requires = "silence")]
-    all_hosts: bool,
+    administration: bool,
+
+    /// Hosts for the silence, such as 'db-1,web-*' or '*' [default: the incidents' hosts].
+    #[arg(long, requires = "silence", value_delimiter = ',')]
+    hosts: Option<Vec<String>>,
+
+    /// Client addresses for the silence, such as '192.0.2.*' [default: the login's address].
+    #[arg(long, requires = "silence", value_delimiter = ',')]
+    addresses: Option<Vec<String>>,
+}
+
+/// Converts a duration to the end time of a silence that starts now.
+fn parse_silence_end(text: &str) -> anyhow::Result<String> {
+    if text == "forever" {
+        return Ok(NO_END.to_owned());
+    }
+
+    let duration = humantime::parse_duration(text)
+        .ok()
+        .filter(|it| !it.is_zero());
+    duration
+        .and_then(|duration| format_end(SystemTime::now().checked_add(duration)))
+        .context("expected a duration such as 30days, or `forever`")
 }
 
 fn parse_seen(text: &str) -> Result<SeenIncident, String> {
@@ -186,7 +209,7 @@ pub(super) async fn resolve(
     decision.classification = Some(classification);
     warn_of_running_processes(client, &decision).await;
 
-    let Some(duration) = arguments.silence else {
+    let Some(ends_at) = &arguments.silence else {
         return send(client, &decision, output).await;
     };
 
@@ -194,8 +217,6 @@ pub(super) async fn resolve(
         !is_attack,
         "--silence would hide the return of an attack; use it with benign or false_positive"
     );
-    let ends_at =
-        format_end(SystemTime::now().checked_add(duration)).context("--silence is too long")?;
 
     let request = NewSilenceProposal {
         incidents: decision
@@ -203,16 +224,14 @@ pub(super) async fn resolve(
             .iter()
             .map(|seen| seen.id.clone())
             .collect(),
-        all_hosts: arguments.all_hosts,
+        administration: Some(arguments.administration),
+        hosts: arguments.hosts.clone(),
+        addresses: arguments.addresses.clone(),
     };
     let proposal: SilenceProposal = client
         .post(&format!("{INCIDENTS}/silence-proposal"), &request)
         .await?;
-    warn(&proposal.omissions);
-    ensure!(
-        !proposal.silences.is_empty(),
-        "nothing has changed; resolve without --silence"
-    );
+    warn(&proposal.warnings);
 
     // The incidents are resolved first. If that fails because of new findings, nothing is silenced.
     for (seen, proposed) in decision.incidents.iter_mut().zip(&proposal.incidents) {
@@ -220,29 +239,31 @@ pub(super) async fn resolve(
     }
     send(client, &decision, output).await?;
 
-    for proposed in proposal.silences {
-        let silence = NewSilence {
-            matchers: proposed.matchers,
-            starts_at: None,
-            ends_at: ends_at.clone(),
-            comment: silence_comment(&decision.note),
-            recurrence: None,
-        };
-        let description = escape_controls(&proposed.description);
-        let added: SilenceAdded = client.post(SILENCES, &silence).await.with_context(|| {
-            format!("the incidents are resolved, but failed to silence {description}")
-        })?;
+    let silence = NewSilence {
+        matchers: proposal.matchers,
+        starts_at: None,
+        ends_at: ends_at.clone(),
+        comment: silence_comment(&decision.note),
+        recurrence: None,
+    };
+    let added: SilenceAdded = client
+        .post(SILENCES, &silence)
+        .await
+        .context("resolved the incidents, but failed to create the silence")?;
 
-        message(&format!("silenced until {ends_at}: {description}"));
-        output.document(&added, |added| {
-            vec![format!(
-                "silence {}: {}",
-                added.silence_id,
-                silence.matchers.join(", ")
-            )]
-        })?;
-    }
-    Ok(())
+    message(&escape_controls(&proposal.description));
+    let end = if ends_at == NO_END {
+        "removed"
+    } else {
+        ends_at
+    };
+    output.document(&added, |added| {
+        let matchers = silence.matchers.join(", ");
+        vec![format!(
+            "silence {} until {end}: {matchers}",
+            added.silence_id
+        )]
+    })
 }
 
 fn silence_comment(note: &str) -> String {

@@ -55,42 +55,46 @@ pub struct Decided {
     pub incidents: Vec<Incident>,
 }
 
-/// Asks for the silences that cover the rules and the origins of incidents.
+/// Asks for a silence for expected incidents, which must share an origin apart from the host.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct NewSilenceProposal {
     /// IDs of the incidents.
     #[schemars(length(min = 1, max = 1000))]
     pub incidents: Vec<String>,
-    /// Whether the silences apply on all hosts, and not only on those of the incidents.
-    #[serde(default)]
-    pub all_hosts: bool,
+    /// Whether to silence the routine administration rules instead of the rules that alerted. Only
+    /// for logins. Default: true if a routine administration rule alerted.
+    pub administration: Option<bool>,
+    /// Host names, where `*` matches any text. Default: the incidents' hosts.
+    pub hosts: Option<Vec<String>>,
+    /// Client addresses, where `*` matches any text. Only for SSH logins. Default: the login's
+    /// address.
+    pub addresses: Option<Vec<String>>,
 }
 
-/// The silences that keep expected activity from coming back. Nothing is created: post each silence
-/// to `/api/v2/silences`.
+/// A silence for expected activity. To create it, post its matchers to `/api/v2/silences`.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct SilenceProposal {
-    /// The silences. Incidents share one if they have the same rules, and if their origins differ
-    /// only in the host.
-    pub silences: Vec<ProposedSilence>,
-    /// The proposed length of the silences, such as `30days`.
-    pub duration: String,
-    /// When the silences end if they begin now and have the proposed length.
-    pub ends_at: String,
-    /// The incidents at the revisions from which the silences were derived.
-    pub incidents: Vec<SeenIncident>,
-    /// Why some incidents get no silence, with one sentence for each.
-    pub omissions: Vec<String>,
-}
-
-/// A silence for the rules of incidents, limited to their origin.
-#[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
-#[serde(default)]
-pub struct ProposedSilence {
-    /// What the silence covers, such as `2 rules from scheduled job of root: backup, on 12 hosts`.
+    /// The silence as a sentence.
     pub description: String,
     /// The matchers as text.
     pub matchers: Vec<String>,
+    /// The silenced rules.
+    pub rules: Vec<String>,
+    /// Whether these are the routine administration rules. Absent unless the origin is a login.
+    pub administration: Option<bool>,
+    /// The incidents' hosts. Absent if the origin isn't tied to a host.
+    pub hosts: Option<Vec<String>>,
+    /// The incidents' client address. Absent unless the origin is an SSH login.
+    pub address: Option<String>,
+    /// The suggested duration in days. Absent if the silence should last until it's removed.
+    pub days: Option<u32>,
+    /// A rule file that stops the same alerts on the agents. Absent for correlations, and for alerts
+    /// that don't come from rules.
+    pub rule_file: Option<String>,
+    /// What the silence doesn't cover, and why its origin may be easy to imitate.
+    pub warnings: Vec<String>,
+    /// The incident revisions that the silence was derived from.
+    pub incidents: Vec<SeenIncident>,
 }

@@ -248,6 +248,9 @@ string_enum! {
 pub struct TimelineEntry {
     /// The first alert of the finding within the incident.
     pub alert: Alert,
+    /// Whether the finding was silenced. It then shares the incident's origin, but doesn't count
+    /// toward the incident.
+    pub silenced: bool,
     /// Number of alerts of the finding within the incident.
     pub alerts: u64,
     /// Time of the event in the latest alert.

@@ -5,21 +5,34 @@
 //! [`Origin`] would not do, because they are cut off and combine several fields. Where matchers
 //! cannot express an origin exactly, they match less.
 
+mod administration;
+mod rule_file;
+mod sentence;
+
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
 use std::sync::Arc;
 
-use tiercel_alert::{Alert, Origin, OriginKind, Priority};
+use tiercel_alert::{Alert, FieldValue, Origin, OriginKey, OriginKind, Priority};
+use tiercel_detection::search::SearchCondition;
 use tiercel_detection::search::matcher::Matcher;
 use tiercel_history::{Filter, Variant};
+use tiercel_rest as rest;
 use tiercel_state::Incident;
 use tokio::task::spawn_blocking;
 
+pub(crate) use self::sentence::describe;
 use super::{incidents, search};
 use crate::server::body::TEXT_BYTES_MAX;
 use crate::{Api, ApiError};
 
-/// Limit for the silences of one proposal. The cluster has room for 1,000.
+/// Limit for the silences that one notification link creates. The cluster has room for 1,000.
 const SILENCES_MAX: usize = 100;
+
+/// The default silence duration. Its end makes somebody check that the silence is still needed.
+const DEFAULT_DAYS: u32 = 30;
+
+const METACHARACTERS: &str = r"\.+*?()|[]{}^$";
 
 /// The number of incidents whose alerts one search reads.
 const SEARCHED_MAX: usize = 100;
@@ -59,26 +72,6 @@ const GENERATION_SUFFIX: &str = "-([456789bcdf]{6,10}|[0-9]{8,10})";
 /// The end of the name of a pod of a StatefulSet.
 const ORDINAL_SUFFIX: &str = "-[0-9]{1,4}";
 
-/// The hosts on which proposed silences apply.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Hosts {
-    OfIncidents,
-    All,
-}
-
-#[derive(Debug, Default)]
-pub(crate) struct Proposal {
-    pub(crate) silences: Vec<ProposedSilence>,
-    /// Why some incidents get no silence.
-    pub(crate) omissions: Vec<String>,
-}
-
-#[derive(Debug)]
-pub(crate) struct ProposedSilence {
-    pub(crate) description: String,
-    pub(crate) matchers: Vec<Matcher>,
-}
-
 /// A matcher that is not compiled yet, so that it can be compared with others.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 struct Test {
@@ -101,19 +94,20 @@ struct Selected {
     rules: BTreeSet<String>,
     programs: BTreeSet<String>,
     hostnames: BTreeSet<String>,
+    alerts: u64,
 }
 
-/// A silence without its hosts. Incidents share a silence only if they have the same rules and
-/// programs, so that what has happened on one host is not silenced on the others.
-#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
+/// What the incidents of one decision have in common.
+#[derive(Debug)]
 struct Activity {
-    /// The origin without its host, as text.
-    origin: String,
-    /// Whether the host is a part of the origin.
-    has_host: bool,
     selector: Selector,
-    rules: BTreeSet<String>,
-    programs: BTreeSet<String>,
+    /// All hosts, but only the rules and programs that alerted on each of them. Otherwise an attack
+    /// on one host would be silenced on the others.
+    selected: Selected,
+    /// The rules that alerted on any host.
+    all_rules: BTreeSet<String>,
+    /// Whether some alerts would need another selector, such as a second Kubernetes user.
+    has_other_selectors: bool,
 }
 
 /// Returns a matcher for the alerts that are severe enough for a user to have noticed them: notices
@@ -130,88 +124,161 @@ pub(crate) fn noticed(shown: Priority) -> Matcher {
     Matcher::parse(&format!("priority <= {}", least.name())).expect("the matcher is valid")
 }
 
-/// Proposes silences for those alerts of the incidents that match the filter.
+/// Proposes one silence for the incidents' alerts that match the filter. Fails if the incidents have
+/// different origins, or if the request doesn't suit their origin.
 pub(crate) async fn propose(
     api: &Api,
     incidents: &[Arc<Incident>],
     filter: Filter,
-    hosts: Hosts,
-) -> Result<Proposal, ApiError> {
-    let variants = read_variants(api, incidents, filter).await?;
+    request: rest::NewSilenceProposal,
+) -> Result<rest::SilenceProposal, ApiError> {
+    let variants = read_variants(api, incidents, filter.clone()).await?;
+    let correlations = read_correlations(api, incidents, filter).await?;
 
     // The work runs on a blocking thread, because senders control the number of variants, and so
     // can make `derive` slow.
     let incidents = incidents.to_vec();
-    spawn_blocking(move || derive(&incidents, &variants, hosts))
+    spawn_blocking(move || derive(&incidents, variants, &correlations, &request))
         .await
         .map_err(|_| search::STOPPING)?
 }
 
-/// Derives the silences from the variants of the alerts of each incident.
-fn derive(
-    incidents: &[Arc<Incident>],
-    variants: &BTreeMap<String, Vec<Variant>>,
-    hosts: Hosts,
-) -> Result<Proposal, ApiError> {
-    let mut proposal = Proposal::default();
+/// Returns the matchers of as many silences as it takes to cover an incident's alerts that match the
+/// filter, on any host.
+pub(crate) async fn cover(
+    api: &Api,
+    incident: &Arc<Incident>,
+    filter: Filter,
+) -> Result<Vec<Vec<Matcher>>, ApiError> {
+    let variants = read_variants(api, std::slice::from_ref(incident), filter).await?;
+    let variants = Vec::from_iter(variants.into_values().flatten());
 
-    let mut hosts_by_activity: BTreeMap<Activity, BTreeSet<String>> = BTreeMap::new();
-    for incident in incidents {
-        let own = variants
-            .get(&incident.id.to_string())
-            .map_or(&[][..], Vec::as_slice);
-        match select(incident, own) {
-            Ok(by_selector) => {
-                for (selector, selected) in by_selector {
-                    let activity = Activity {
-                        origin: incident.origin.describe(),
-                        has_host: has_host(&incident.origin),
-                        selector,
-                        rules: selected.rules,
-                        programs: selected.programs,
-                    };
-                    let hostnames = hosts_by_activity.entry(activity).or_default();
-                    hostnames.extend(selected.hostnames);
-                }
-            }
-            Err(reason) => {
-                let origin = &incident.origin;
-                proposal
-                    .omissions
-                    .push(format!("no silence for {origin}: {reason}"));
-            }
+    let incident = Arc::clone(incident);
+    let derive_all = move || {
+        let by_selector = select(&incident, &variants)?;
+        if by_selector.len() > SILENCES_MAX {
+            return Err(rejected(format!(
+                "the incident needs more than {SILENCES_MAX} silences"
+            )));
         }
-    }
-
-    check_count(hosts_by_activity.len())?;
-    for (activity, hostnames) in &hosts_by_activity {
-        let is_limited = activity.has_host && hosts == Hosts::OfIncidents;
-        let description = activity.describe(is_limited.then_some(hostnames));
-        match activity.matchers(is_limited.then_some(hostnames)) {
-            Some(silences) => {
-                let silences = silences.into_iter().map(|matchers| ProposedSilence {
-                    description: description.clone(),
-                    matchers,
-                });
-                proposal.silences.extend(silences);
-            }
-            None => proposal.omissions.push(format!(
-                "no silence for {description}: it would need too many or too long matchers"
-            )),
-        }
-        check_count(proposal.silences.len())?;
-    }
-    Ok(proposal)
+        by_selector
+            .iter()
+            .map(|(selector, selected)| compile(&selected.rules, &selector.tests_for(selected)))
+            .collect()
+    };
+    spawn_blocking(derive_all)
+        .await
+        .map_err(|_| search::STOPPING)?
 }
 
-fn check_count(silences: usize) -> Result<(), ApiError> {
-    if silences > SILENCES_MAX {
-        return Err(ApiError::Rejected {
-            message: format!("these incidents need more than {SILENCES_MAX} silences"),
-            hint: "choose fewer incidents, or write a wider silence yourself".to_owned(),
-        });
+/// Returns matchers for the alerts with the same origin fields as `example`, whatever their rule.
+pub(crate) fn same_origin(origin: &Origin, example: &Alert) -> Option<Vec<Matcher>> {
+    let fields = example.fields.iter().filter_map(|(name, value)| {
+        let FieldValue::Text(text) = value else {
+            return None;
+        };
+        Some((&**name, &**text))
+    });
+    let variant = Variant::of(fields.chain([("source", &*example.source)]));
+
+    let mut tests = Selector::of(origin.kind, &variant)?.tests;
+    if has_host(origin) {
+        tests.push(any_of("hostname", &[example.hostname.to_string()].into()));
     }
-    Ok(())
+    tests.iter().map(Test::compile).collect()
+}
+
+fn derive(
+    incidents: &[Arc<Incident>],
+    variants: BTreeMap<String, Vec<Variant>>,
+    correlations: &BTreeSet<String>,
+    request: &rest::NewSilenceProposal,
+) -> Result<rest::SilenceProposal, ApiError> {
+    let activity = Activity::of(incidents, variants)?;
+    let origin = &incidents[0].origin;
+    let is_login = origin.kind == OriginKind::Login;
+
+    let routine = BTreeSet::from(administration::RULES.map(str::to_owned));
+    let looks_routine = is_login && !routine.is_disjoint(&activity.all_rules);
+    let is_administration = request.administration.unwrap_or(looks_routine);
+    if is_administration && !is_login {
+        let reason = "the origin is not a login";
+        return Err(ApiError::parameter(
+            "administration",
+            reason,
+            "leave it out",
+        ));
+    }
+    let rules = if is_administration {
+        routine
+    } else {
+        activity.selected.rules.clone()
+    };
+    let lacks_program =
+        activity.selector.program_field.is_some() && activity.selected.programs.is_empty();
+    if rules.is_empty() || lacks_program {
+        return Err(rejected(
+            "the incidents have no activity in common".to_owned(),
+        ));
+    }
+
+    let tests = activity.tests(origin, request)?;
+    let matchers = compile(&rules, &tests)?;
+    let seen = incidents.iter().map(|incident| rest::SeenIncident {
+        id: incident.id.to_string(),
+        revision: Some(incident.revision),
+    });
+
+    Ok(rest::SilenceProposal {
+        description: describe(&matchers),
+        matchers: matchers.iter().map(ToString::to_string).collect(),
+        warnings: activity.warnings(origin, &rules),
+        // A correlation has no condition to append to.
+        rule_file: rule_file::write(&rules, &tests).filter(|_| rules.is_disjoint(correlations)),
+        rules: rules.into_iter().collect(),
+        administration: is_login.then_some(is_administration),
+        hosts: has_host(origin).then(|| activity.selected.hostnames.into_iter().collect()),
+        address: is_remote_login(origin).then(|| origin.address.to_string()),
+        days: (origin.kind != OriginKind::Job).then_some(DEFAULT_DAYS),
+        incidents: seen.collect(),
+    })
+}
+
+fn compile(rules: &BTreeSet<String>, tests: &[Test]) -> Result<Vec<Matcher>, ApiError> {
+    let too_long = |test: &Test| ApiError::Rejected {
+        message: format!(
+            "the `{}` matcher would exceed {TEXT_BYTES_MAX} bytes",
+            test.field
+        ),
+        hint: "choose fewer incidents, all hosts, or a host pattern such as web-*".to_owned(),
+    };
+    std::iter::once(&any_of("rule", rules))
+        .chain(tests)
+        .map(|test| test.compile().ok_or_else(|| too_long(test)))
+        .collect()
+}
+
+fn rejected(message: String) -> ApiError {
+    ApiError::Rejected {
+        message,
+        hint: "choose other incidents, or create a silence on the Silences page".to_owned(),
+    }
+}
+
+/// Returns the names of the incidents' rules that are correlations.
+async fn read_correlations(
+    api: &Api,
+    incidents: &[Arc<Incident>],
+    mut filter: Filter,
+) -> Result<BTreeSet<String>, ApiError> {
+    let has_steps = SearchCondition::parse("correlation.steps exists");
+    filter
+        .conditions
+        .push(has_steps.expect("the condition is valid"));
+
+    let variants = read_variants(api, incidents, filter).await?;
+    let rules = variants.values().flatten().map(|it| it.value("rule"));
+    Ok(rules.map(str::to_owned).collect())
 }
 
 /// Returns the different combinations of the fields that matchers may test, by the ID of their
@@ -255,22 +322,24 @@ async fn read_variants(
 fn select(
     incident: &Incident,
     variants: &[Variant],
-) -> Result<BTreeMap<Selector, Selected>, &'static str> {
+) -> Result<BTreeMap<Selector, Selected>, ApiError> {
     let origin = &incident.origin;
+    let error = |reason: &str| rejected(format!("cannot silence {origin}: {reason}"));
+
     if origin.kind == OriginKind::Overflow {
-        return Err("its alerts have many different origins");
+        return Err(error("its alerts have many different origins"));
     }
     if variants.is_empty() && !incident.priority.is_at_least(Priority::Notice) {
-        return Err("its alerts are less severe than notices");
+        return Err(error("its alerts are less severe than notices"));
     }
     if variants.is_empty() {
-        return Err("its alerts are not in the history");
+        return Err(error("its alerts are not in the history"));
     }
 
     let mut by_selector: BTreeMap<Selector, Selected> = BTreeMap::new();
     for variant in variants {
-        let selector =
-            Selector::of(origin.kind, variant).ok_or("its alerts do not name their origin")?;
+        let selector = Selector::of(origin.kind, variant)
+            .ok_or_else(|| error("its alerts do not name their origin"))?;
         let program = selector
             .program_field
             .map(|field| variant.value(field).to_owned());
@@ -281,6 +350,7 @@ fn select(
             .hostnames
             .insert(variant.value("hostname").to_owned());
         selected.programs.extend(program);
+        selected.alerts += variant.alerts;
     }
     Ok(by_selector)
 }
@@ -292,7 +362,23 @@ fn has_host(origin: &Origin) -> bool {
     )
 }
 
+/// Returns whether the origin is an SSH login, as opposed to a console or a shared tmux session.
+fn is_remote_login(origin: &Origin) -> bool {
+    origin.kind == OriginKind::Login && origin.name.is_empty() && !origin.address.is_empty()
+}
+
 impl Selector {
+    fn tests_for(&self, selected: &Selected) -> Vec<Test> {
+        let programs = self
+            .program_field
+            .map(|field| any_of(field, &selected.programs));
+        self.tests.iter().cloned().chain(programs).collect()
+    }
+
+    fn test_mut(&mut self, field: &str) -> Option<&mut Test> {
+        self.tests.iter_mut().find(|test| test.field == field)
+    }
+
     /// Returns the selector for an alert with this kind of origin. It mirrors how
     /// [`Alert::identity`] derives the origin. A missing field must be tested too, because an alert
     /// that has the field belongs to another origin.
@@ -384,7 +470,10 @@ fn pod_tests(field: &'static str, alert: &Alert) -> Option<Vec<Test>> {
     let workload = alert.workload()?;
     let (namespace, _) = alert.own_or_target_pod()?;
     let name = workload.strip_prefix(namespace)?.strip_prefix('/')?;
+    Some(workload_tests(field, name))
+}
 
+fn workload_tests(field: &'static str, name: &str) -> Vec<Test> {
     // If the name of the workload itself ends like that of a pod, some forms belong to another
     // workload: the pod `db-1` is one of `db`, although `db-1-0` is one of `db-1`.
     let mut suffixes = vec![
@@ -408,7 +497,7 @@ fn pod_tests(field: &'static str, alert: &Alert) -> Option<Vec<Test>> {
         operator: "!~",
         value: format!("{name}(-.*)?-[0-9]{{5}}"),
     };
-    Some(vec![generated, not_numbered])
+    vec![generated, not_numbered]
 }
 
 /// Returns whether a pod with this name belongs to the workload with that name.
@@ -419,90 +508,175 @@ fn is_pod_of(pod: &str, workload: &str) -> bool {
 }
 
 impl Activity {
-    /// Describes the silence for these hosts, or for all hosts if `hostnames` is `None`.
-    fn describe(&self, hostnames: Option<&BTreeSet<String>>) -> String {
-        let rules = match Vec::from_iter(&self.rules).as_slice() {
-            [rule] => format!("\"{rule}\""),
-            rules => format!("{} rules", rules.len()),
-        };
-        let programs = match Vec::from_iter(&self.programs).as_slice() {
-            [] => String::new(),
-            [program] => format!(" of {program}"),
-            programs => format!(" of {} programs", programs.len()),
-        };
-        let origin = match self.origin.as_str() {
-            "" => String::new(),
-            origin => format!(" from {origin}"),
-        };
-        let hosts = match hostnames.map(Vec::from_iter).as_deref() {
-            None => "all hosts".to_owned(),
-            Some([hostname]) => (*hostname).clone(),
-            Some(hostnames) => format!("{} hosts", hostnames.len()),
-        };
-        format!("{rules}{programs}{origin}, on {hosts}")
+    /// Combines the incidents. `variants` holds their alerts by incident ID.
+    fn of(
+        incidents: &[Arc<Incident>],
+        mut variants: BTreeMap<String, Vec<Variant>>,
+    ) -> Result<Self, ApiError> {
+        let mut by_origin: BTreeMap<OriginKey, (&Incident, Vec<Variant>)> = BTreeMap::new();
+        for incident in incidents {
+            let (_, own) = by_origin
+                .entry(incident.origin.key)
+                .or_insert((incident, Vec::new()));
+            own.extend(
+                variants
+                    .remove(&incident.id.to_string())
+                    .unwrap_or_default(),
+            );
+        }
+
+        // A job's command often includes the host name, so it may differ between the incidents.
+        let mut job_names = BTreeSet::new();
+        let mut combined: Option<Self> = None;
+        for (incident, variants) in by_origin.into_values() {
+            let mut activity = Self::of_origin(incident, &variants)?;
+            if incident.origin.kind == OriginKind::Job {
+                let name = activity.selector.test_mut("origin.name");
+                job_names.extend(name.map(|test| std::mem::take(&mut test.value)));
+            }
+            match &mut combined {
+                Some(combined) => combined.merge(activity)?,
+                None => combined = Some(activity),
+            }
+        }
+
+        let mut combined = combined.ok_or_else(|| rejected("no incident is given".to_owned()))?;
+        if !job_names.is_empty()
+            && let Some(test) = combined.selector.test_mut("origin.name")
+        {
+            *test = any_of("origin.name", &job_names);
+        }
+        Ok(combined)
     }
 
-    /// Returns the matchers of the silence for these hosts, or for all hosts if `hostnames` is
-    /// `None`. A list that is too long for one matcher is divided among several silences. Returns
-    /// `None` if that needs too many silences, or if a single matcher is still too long.
-    fn matchers(&self, hostnames: Option<&BTreeSet<String>>) -> Option<Vec<Vec<Matcher>>> {
-        // Each silence takes one test from each of these lists.
-        let mut choices = vec![any_of("rule", &self.rules)];
-        choices.extend(self.selector.tests.iter().map(|test| vec![test.clone()]));
-        choices.extend(
-            self.selector
-                .program_field
-                .map(|field| any_of(field, &self.programs)),
-        );
-        choices.extend(hostnames.map(|hostnames| any_of("hostname", hostnames)));
+    fn of_origin(incident: &Incident, variants: &[Variant]) -> Result<Self, ApiError> {
+        let by_selector = select(incident, variants)?;
+        let has_other_selectors = by_selector.len() > 1;
+        let (selector, selected) = by_selector
+            .into_iter()
+            .max_by_key(|(_, selected)| selected.alerts)
+            .expect("`select` fails if there are no alerts");
 
-        let mut silences = vec![Vec::new()];
-        for tests in choices {
-            if silences.len() * tests.len() > SILENCES_MAX {
-                return None;
-            }
+        Ok(Self {
+            all_rules: selected.rules.clone(),
+            selector,
+            selected,
+            has_other_selectors,
+        })
+    }
 
-            let mut longer = Vec::new();
-            for test in tests {
-                let matcher = test.compile()?;
-                for silence in &silences {
-                    longer.push([silence.as_slice(), std::slice::from_ref(&matcher)].concat());
-                }
-            }
-            silences = longer;
+    fn merge(&mut self, other: Self) -> Result<(), ApiError> {
+        if self.selector != other.selector {
+            return Err(ApiError::Rejected {
+                message: "the incidents have different origins".to_owned(),
+                hint: "a silence covers one origin, so resolve them separately".to_owned(),
+            });
         }
-        Some(silences)
+
+        self.selected
+            .rules
+            .retain(|it| other.selected.rules.contains(it));
+        self.selected
+            .programs
+            .retain(|it| other.selected.programs.contains(it));
+        self.selected.hostnames.extend(other.selected.hostnames);
+        self.all_rules.extend(other.all_rules);
+        self.has_other_selectors |= other.has_other_selectors;
+        Ok(())
+    }
+
+    /// Returns the tests for the origin, with the requested addresses and hosts.
+    fn tests(
+        &self,
+        origin: &Origin,
+        request: &rest::NewSilenceProposal,
+    ) -> Result<Vec<Test>, ApiError> {
+        let mut selector = self.selector.clone();
+        if let Some(addresses) = &request.addresses {
+            let test = selector.test_mut("origin.address");
+            let test = test.filter(|_| is_remote_login(origin)).ok_or_else(|| {
+                ApiError::parameter(
+                    "addresses",
+                    "the origin is not an SSH login",
+                    "leave it out",
+                )
+            })?;
+            *test = any_pattern("origin.address", "addresses", addresses)?;
+        }
+
+        let mut tests = selector.tests_for(&self.selected);
+        tests.extend(match &request.hosts {
+            Some(hosts) if hosts.iter().any(|host| host == "*") => None,
+            Some(hosts) => Some(any_pattern("hostname", "hosts", hosts)?),
+            None => has_host(origin).then(|| any_of("hostname", &self.selected.hostnames)),
+        });
+        Ok(tests)
+    }
+
+    /// Describes what a silence for these rules leaves out, and why its origin may be weak.
+    fn warnings(&self, origin: &Origin, rules: &BTreeSet<String>) -> Vec<String> {
+        let uncovered = self.all_rules.difference(rules);
+        let mut warnings = Vec::from_iter(
+            uncovered.map(|rule| format!("\"{rule}\" is not covered and will still alert")),
+        );
+        if self.has_other_selectors {
+            warnings.push("alerts from other users or event sources are not covered".to_owned());
+        }
+
+        let is_loopback = origin
+            .address
+            .parse()
+            .is_ok_and(|it: IpAddr| it.is_loopback());
+        if origin.kind == OriginKind::Login && (is_loopback || !is_remote_login(origin)) {
+            warnings.push(format!(
+                "anyone who can log in as {} may be able to use this origin, from any address",
+                origin.user
+            ));
+        }
+        if origin.kind == OriginKind::Host && self.selector.program_field.is_some() {
+            warnings.push(
+                "these alerts have no login, job or service, so anyone who runs the same program is silenced too"
+                    .to_owned(),
+            );
+        }
+        warnings
     }
 }
 
-/// Returns tests that together accept exactly these values, each short enough for a matcher.
-fn any_of(field: &'static str, values: &BTreeSet<String>) -> Vec<Test> {
-    // The text of a matcher doubles each backslash of its pattern.
-    const PATTERN_BYTES_MAX: usize = TEXT_BYTES_MAX / 2 - 32;
+/// Returns a test that accepts exactly these values.
+fn any_of(field: &'static str, values: &BTreeSet<String>) -> Test {
+    let (operator, value) = match Vec::from_iter(values).as_slice() {
+        [value] => ("=", (*value).clone()),
+        values => (
+            "=~",
+            Vec::from_iter(values.iter().map(|it| escape(it))).join("|"),
+        ),
+    };
+    Test {
+        field,
+        operator,
+        value,
+    }
+}
 
-    if let [value] = Vec::from_iter(values).as_slice() {
-        return vec![Test {
-            field,
-            operator: "=",
-            value: (*value).clone(),
-        }];
+/// Returns a test for the user's patterns in a request parameter. `*` matches any text.
+fn any_pattern(
+    field: &'static str,
+    parameter: &'static str,
+    patterns: &[String],
+) -> Result<Test, ApiError> {
+    let patterns = Vec::from_iter(patterns.iter().map(|pattern| pattern.trim()));
+    if patterns.is_empty() || patterns.iter().any(|it| it.is_empty() || it.contains('/')) {
+        let hint = "one or more values, where * matches any text, as in web-* or 192.0.2.*";
+        return Err(ApiError::parameter(parameter, "empty or invalid", hint));
     }
 
-    let mut tests: Vec<Test> = Vec::new();
-    for pattern in values.iter().map(|value| escape(value)) {
-        match tests.last_mut() {
-            Some(test) if test.value.len() + pattern.len() < PATTERN_BYTES_MAX => {
-                test.value.push('|');
-                test.value.push_str(&pattern);
-            }
-            Some(_) | None => tests.push(Test {
-                field,
-                operator: "=~",
-                value: pattern,
-            }),
-        }
-    }
-    tests
+    let to_regex = |pattern: &str| Vec::from_iter(pattern.split('*').map(escape)).join(".*");
+    Ok(Test {
+        field,
+        operator: "=~",
+        value: Vec::from_iter(patterns.into_iter().map(to_regex)).join("|"),
+    })
 }
 
 /// Escapes a text for a regular expression. Senders choose these texts, and must not be able to
@@ -510,7 +684,7 @@ fn any_of(field: &'static str, values: &BTreeSet<String>) -> Vec<Test> {
 fn escape(text: &str) -> String {
     let mut escaped = String::new();
     for character in text.chars() {
-        if r"\.+*?()|[]{}^$".contains(character) {
+        if METACHARACTERS.contains(character) {
             escaped.push('\\');
         }
         escaped.push(character);
@@ -577,18 +751,17 @@ mod tests {
     }
 
     #[test]
-    fn long_list_is_divided_and_accepts_only_its_values() {
-        let hostnames: BTreeSet<String> = (0..500)
+    fn list_accepts_only_its_values() {
+        let hostnames: BTreeSet<String> = (0..50)
             .map(|number| format!("node-{number}.example.org"))
             .collect();
-        let tests = any_of("hostname", &hostnames);
-        let matchers: Vec<Matcher> = tests.iter().map(|test| test.compile().unwrap()).collect();
-        let accepts = |hostname: &str| matchers.iter().any(|matcher| matcher.accepts(hostname));
+        let matcher = any_of("hostname", &hostnames).compile().unwrap();
+        let accepts = |hostname: &str| matcher.accepts(hostname);
 
         assert!(hostnames.iter().all(|hostname| accepts(hostname)));
         for other in [
             "",
-            "node-500.example.org",
+            "node-50.example.org",
             "node-1-example.org",
             "node-1.example.org.evil",
         ] {

@@ -6,20 +6,16 @@ use std::time::{Duration, Instant};
 use axum::extract::State;
 use tiercel_alert::Priority;
 use tiercel_rest as rest;
-use tiercel_state::{Decision, Incident, SeenIncident, UserAction, rfc3339};
+use tiercel_state::{Decision, Incident, SeenIncident, UserAction};
 
 use crate::auth::Principal;
 use crate::resources::audit::apply_user_action;
 use crate::resources::incidents;
-use crate::resources::origin_silences::{self, Hosts};
+use crate::resources::origin_silences;
 use crate::server::body::bounded_text;
 use crate::server::extract::Json;
 use crate::server::query;
 use crate::{Api, ApiError};
-
-/// The proposed length of a silence. It outlasts weekly jobs, and its end makes somebody check
-/// whether it is still needed.
-const SILENCE_DURATION: Duration = Duration::from_secs(30 * 24 * 3_600);
 
 /// How long a request waits for the history to get the latest alerts of its incidents. The history
 /// is written four times a second.
@@ -86,8 +82,8 @@ pub(crate) async fn decide(
     }))
 }
 
-/// Proposes the silences for the rules of incidents, limited to their origins. Nothing is changed.
-pub(crate) async fn propose_silences(
+/// Proposes one silence for expected incidents, scoped by their origin. Nothing is changed.
+pub(crate) async fn propose_silence(
     State(api): State<Arc<Api>>,
     principal: Principal,
     Json(posted): Json<rest::NewSilenceProposal>,
@@ -97,35 +93,11 @@ pub(crate) async fn propose_silences(
     wait_for_history(&api, &incidents).await;
     check_visible(&api, &principal, &incidents).await?;
 
-    let hosts = if posted.all_hosts {
-        Hosts::All
-    } else {
-        Hosts::OfIncidents
-    };
-
     let mut filter = principal.filter()?;
     let noticed = origin_silences::noticed(Priority::Notice);
     filter.conditions.extend(query::conditions([&noticed])?);
-    let proposal = origin_silences::propose(&api, &incidents, filter, hosts).await?;
-
-    let silences = proposal
-        .silences
-        .into_iter()
-        .map(|silence| rest::ProposedSilence {
-            description: silence.description,
-            matchers: silence.matchers.iter().map(ToString::to_string).collect(),
-        });
-    let seen = incidents.iter().map(|incident| rest::SeenIncident {
-        id: incident.id.to_string(),
-        revision: Some(incident.revision),
-    });
-    Ok(Json(rest::SilenceProposal {
-        silences: silences.collect(),
-        duration: humantime::format_duration(SILENCE_DURATION).to_string(),
-        ends_at: rfc3339(api.view.now().plus(SILENCE_DURATION)),
-        incidents: seen.collect(),
-        omissions: proposal.omissions,
-    }))
+    let proposal = origin_silences::propose(&api, &incidents, filter, posted).await?;
+    Ok(Json(proposal))
 }
 
 fn parse_decision(posted: &rest::NewDecision) -> Result<Decision, ApiError> {

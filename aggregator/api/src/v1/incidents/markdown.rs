@@ -126,8 +126,9 @@ fn command_row(command: &rest::Command, timeline: &[rest::TimelineEntry]) -> Str
         let object = object
             .map(|it| format!(" → {}", escape(it)))
             .unwrap_or_default();
+        let silenced = if entry.silenced { ", silenced" } else { "" };
         format!(
-            "**{}: {rule}**{object} ({})",
+            "**{}: {rule}**{object} ({}{silenced})",
             entry.alert.priority, entry.alerts
         )
     });

@@ -15,6 +15,7 @@ mod related;
 mod report;
 mod responses;
 mod running;
+mod silenced;
 
 use std::cmp::Reverse;
 use std::sync::Arc;
@@ -26,7 +27,7 @@ use tiercel_alert::RowKey;
 use tiercel_rest as rest;
 use tiercel_state::{Classification, Incident, IncidentStatus};
 
-pub(crate) use self::decisions::{decide, propose_silences};
+pub(crate) use self::decisions::{decide, propose_silence};
 use self::markdown::Markdown;
 use self::report::Report;
 pub(crate) use self::responses::{respond, undo};

@@ -11,7 +11,7 @@ use tiercel_rest as rest;
 use tiercel_state::{Incident, UnixMillis};
 
 use super::commands::Alerted;
-use super::{activity, advice, entry_point, log, related, running};
+use super::{activity, advice, entry_point, log, related, running, silenced};
 use crate::auth::Principal;
 use crate::resources::{alerts, incidents, process_tree, search};
 use crate::{Api, ApiError};
@@ -67,12 +67,46 @@ impl Report {
             incident
         };
 
-        Ok(Self {
+        let mut report = Self {
             missing: stored.gap(incident.alerts),
             entries: stored.timeline(),
             incident,
             query,
+        };
+        report.add_silenced(api, principal).await?;
+        Ok(report)
+    }
+
+    /// Adds the origin's silenced alerts to the timeline. They have their own limit, so they can't
+    /// displace the incident's findings.
+    async fn add_silenced(&mut self, api: &Api, principal: &Principal) -> Result<(), ApiError> {
+        let Some(first) = self.entries.first() else {
+            return Ok(());
+        };
+        let Some(query) = silenced::search(&self.incident, &first.alert, principal.filter()?)?
+        else {
+            return Ok(());
+        };
+
+        let now = api.view.now();
+        let counts_visible_part = false;
+        let stored = search::run(api, query, move |history, query| {
+            StoredFindings::read(history, query, now, counts_visible_part)
         })
+        .await?;
+
+        let mut entries = stored.timeline();
+        entries.retain(|it| silenced::has_origin(&self.incident, &it.alert, &it.stored.sender));
+        self.entries.extend(entries);
+        self.entries
+            .sort_by_key(|entry| (entry.alert.time, entry.stored.cursor));
+
+        if self.missing.is_none() {
+            self.missing = stored
+                .gap(0)
+                .map(|gap| format!("among the silenced alerts, {gap}"));
+        }
+        Ok(())
     }
 
     /// Converts the report for the response, and adds the activity, the process tree, the advice of
@@ -153,7 +187,9 @@ impl Report {
     fn known_alerts(&self, repetitions: &Page) -> Vec<Alerted> {
         let mut known = Vec::new();
         for (finding, entry) in self.entries.iter().enumerate() {
-            let of_finding = |it: &&HistoryAlert| it.fingerprint == entry.stored.fingerprint;
+            let of_finding = |it: &&HistoryAlert| {
+                it.fingerprint == entry.stored.fingerprint && it.incident == entry.stored.incident
+            };
             let repetitions = repetitions.alerts.iter().filter(of_finding);
 
             let mut positions = BTreeSet::new();
@@ -194,6 +230,7 @@ impl Report {
         let first_warning = self
             .entries
             .iter()
+            .filter(|entry| entry.stored.incident.is_some())
             .find(|entry| entry.alert.priority.is_at_least(Priority::Warning));
         let first = first_warning.or(self.entries.first());
         first
@@ -206,6 +243,7 @@ impl Entry {
     fn describe(&self, process: Option<usize>) -> rest::TimelineEntry {
         rest::TimelineEntry {
             alert: alerts::describe(&self.stored),
+            silenced: self.stored.incident.is_none(),
             alerts: self.counts.alerts,
             last_time: alerts::describe(&self.latest).time,
             activity: self.alert.activity(),

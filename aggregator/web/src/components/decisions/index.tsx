@@ -1,13 +1,13 @@
 /** Buttons, keys and dialogs that acknowledge, resolve, assign, silence and annotate incidents. */
 import { signal } from "@preact/signals";
-import { changeError, reasonOf, sentence } from "../../api/client";
+import { changeError, reasonOf } from "../../api/client";
 import { may, missingPermission } from "../../api/session";
 import { visible } from "../../format";
 import { useKeys } from "../../keys";
 import { navigate, newSilenceUrl } from "../../url";
 import { DecisionDialog, NOTE_LENGTH_MAX } from "./dialog";
 import { ResolveDialog } from "./resolve-dialog";
-import { proposeSilences } from "./silence-offer";
+import { proposeSilence } from "./silence-offer";
 import { decide, type Subject } from "./subject";
 import "./decisions.css";
 
@@ -44,14 +44,10 @@ export async function acknowledge(subject: Subject) {
 /** Opens the form for a silence, filled in with the rules and the origin of the incidents. */
 async function openSilenceForm(subject: Subject) {
   try {
-    const { silences, omissions } = await proposeSilences(subject, { isForAllHosts: false });
-
-    // The form has room for one silence. Its comment says which incidents the first one covers.
-    const [silence] = silences;
-    if (silence) navigate(newSilenceUrl(silence.matchers, silence.description));
-    else changeError.value = visible(omissions.map(sentence).join(" "));
+    const { matchers } = await proposeSilence(subject, { administration: false });
+    navigate(newSilenceUrl(matchers));
   } catch (error) {
-    changeError.value = `Failed to propose a silence: ${reasonOf(error)}`;
+    changeError.value = `Failed to propose a silence: ${visible(reasonOf(error))}`;
   }
 }
 

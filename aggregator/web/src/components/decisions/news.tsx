@@ -46,11 +46,9 @@ export async function loadNews(subject: Subject): Promise<News | null> {
 
   const changedById = new Map(changed.map((incident) => [incident.id, incident]));
   const incidents = subject.incidents.map((incident) => changedById.get(incident.id) ?? incident);
-  const changedRules = changed.flatMap(({ rules }) => rules.map(({ name }) => name));
-  const rules = [...new Set([...subject.rules, ...changedRules])];
 
   return {
-    subject: { ...subject, incidents, rules },
+    subject: { ...subject, incidents },
     changed,
     findings: findings.filter(isNew).sort((left, right) => rank(left) - rank(right)),
     isComplete,

@@ -2,7 +2,7 @@
  * The dialog that resolves incidents. A decision ends with its incident, so for expected activity
  * the dialog offers a silence.
  */
-import { useRef, useState } from "preact/hooks";
+import { useState } from "preact/hooks";
 import { change, changeError, RequestError, reasonOf, request, revision } from "../../api/client";
 import { may } from "../../api/session";
 import type { Classification } from "../../api/types";
@@ -15,8 +15,11 @@ import { DECISIONS_PATH, requestFor, type Subject } from "./subject";
 
 const RESOLUTIONS = [
   ["true_positive", "As attack", "The attack is over, and has been cleaned up."],
-  ["benign", "As expected", "This activity is permitted."],
+  ["benign", "As expected once", "Alert again if it comes back."],
+  ["silence", "This is expected", "Silence this activity from this origin."],
 ] as const;
+
+type Resolution = (typeof RESOLUTIONS)[number][0];
 
 export function ResolveDialog(props: { subject: Subject; onClose: () => void }) {
   // The findings that have arrived since the user opened the dialog. Once the dialog shows them,
@@ -24,33 +27,28 @@ export function ResolveDialog(props: { subject: Subject; onClose: () => void }) 
   const [news, setNews] = useState<News | null>(null);
   const subject = news?.subject ?? props.subject;
 
-  const [resolution, choose] = useState<Classification | null>(null);
-  const isExpected = resolution === "benign";
-
-  // `silences` is `null` until `SilenceOffer` shows what it would create.
-  const [wantsSilence, setWantsSilence] = useState(false);
-  const [silences, setSilences] = useState<OfferedSilence[] | null>(null);
-  const createdSilences = useRef(new Set<string>()).current;
-  const hasSilence = isExpected && wantsSilence;
+  const [resolution, choose] = useState<Resolution | null>(null);
+  const resolutions = RESOLUTIONS.filter(([value]) => value !== "silence" || may("silence"));
+  const hasSilence = resolution === "silence";
+  const [silence, setSilence] = useState<OfferedSilence | null>(null);
 
   // What the user has chosen was meant for fewer findings, so the user must choose again.
   const showNews = (arrived: News) => {
     setNews(arrived);
     choose(null);
-    setWantsSilence(false);
   };
 
   // The decision comes first: if it is rejected, nothing is silenced. After a later
   // failure the user can submit again, because repeating the decision changes nothing.
   const send = async (data: FormData) => {
     const note = String(data.get("note"));
-    const classification = data.has("false_positive") ? "false_positive" : resolution;
+    const verdict = hasSilence ? "benign" : resolution;
+    const classification = data.has("false_positive") ? "false_positive" : verdict;
+    if (!classification || !(await resolve(subject, { classification, note }, showNews)))
+      return false;
 
-    return (
-      classification !== null &&
-      (await resolve(subject, { classification, note }, showNews)) &&
-      (await createSilences(hasSilence ? (silences ?? []) : [], note, createdSilences))
-    );
+    const what = "create the silence for the resolved incident";
+    return !hasSilence || change(what, "POST", "/v2/silences", { ...silence, comment: note });
   };
 
   const unlisted = (subject.row?.total ?? 0) - subject.incidents.length;
@@ -58,21 +56,21 @@ export function ResolveDialog(props: { subject: Subject; onClose: () => void }) 
   return (
     <DecisionDialog
       title={`Resolve ${visible(subject.name)}`}
-      submitLabel="Resolve"
-      isWaiting={hasSilence && silences === null}
+      submitLabel={hasSilence ? "Resolve and silence" : "Resolve"}
+      isWaiting={hasSilence && silence === null}
       send={send}
       onClose={props.onClose}
     >
       {news && <NewsNotice news={news} />}
       <StillRunning subject={subject} />
       <p class="field quiet">
-        A decision ends with its incident: the next alert from this origin begins a new incident.
+        A decision ends with its incident: the next unsilenced alert begins a new one.
         {unlisted > 0 &&
           ` This decision covers ${count(subject.incidents.length)} incidents of the row, and the other ${count(unlisted)} stay in the queue.`}
       </p>
       <fieldset class="field resolutions">
         <legend class="vh">Resolution</legend>
-        {RESOLUTIONS.map(([value, name, description]) => (
+        {resolutions.map(([value, name, description]) => (
           <label key={value} class="choice-row">
             <input
               type="radio"
@@ -85,24 +83,11 @@ export function ResolveDialog(props: { subject: Subject; onClose: () => void }) 
           </label>
         ))}
       </fieldset>
-      {isExpected && (
-        <div class="field">
-          <label class="choice-row">
-            <input type="checkbox" name="false_positive" /> The rule is wrong (false positive)
-          </label>
-          {may("silence") && (
-            <label class="choice-row">
-              <input
-                type="checkbox"
-                checked={wantsSilence}
-                onChange={() => setWantsSilence(!wantsSilence)}
-              />{" "}
-              It will happen again: silence {subject.rules.length > 1 ? "these rules" : "this rule"}{" "}
-              from this origin
-            </label>
-          )}
-          {wantsSilence && <SilenceOffer subject={subject} onChange={setSilences} />}
-        </div>
+      {hasSilence && <SilenceOffer subject={subject} onChange={setSilence} />}
+      {(hasSilence || resolution === "benign") && (
+        <label class="field choice-row">
+          <input type="checkbox" name="false_positive" /> The rule is wrong (false positive)
+        </label>
       )}
       <label class="field">
         <span>{hasSilence ? "Reason" : "Note (optional)"}</span>
@@ -135,17 +120,4 @@ async function resolve(
     // The page behind the dialog loads the result, or the new findings.
     revision.value++;
   }
-}
-
-/** Creates the silences. `created` has the matchers of those that an earlier attempt has created. */
-async function createSilences(silences: OfferedSilence[], comment: string, created: Set<string>) {
-  for (const silence of silences) {
-    const key = JSON.stringify(silence.matchers);
-    if (created.has(key)) continue;
-
-    const what = "create the silence for the resolved incident";
-    if (!(await change(what, "POST", "/v2/silences", { ...silence, comment }))) return false;
-    created.add(key);
-  }
-  return true;
 }

@@ -14,8 +14,6 @@ export type SeenIncident = Pick<Incident, "id" | "revision" | "last_seen">;
 export interface Subject {
   name: string;
   incidents: SeenIncident[];
-  /** The names of the rules of the incidents. */
-  rules: string[];
   /** The row of the queue, if the subject is one. A large row lists only some of its incidents. */
   row?: Pick<QueueRow, "key" | "total">;
 }
@@ -23,15 +21,13 @@ export interface Subject {
 export function subjectOfIncidents(incidents: Incident[]): Subject {
   const [first] = incidents;
   const name = first && incidents.length === 1 ? first.name : plural(incidents.length, "incident");
-  const rules = incidents.flatMap(({ rules }) => rules.map((rule) => rule.name));
-  return { name, incidents, rules: [...new Set(rules)] };
+  return { name, incidents };
 }
 
 export function subjectOfRow(row: QueueRow): Subject {
   return {
     name: row.name,
     incidents: row.incidents,
-    rules: row.rules.map(({ name }) => name),
     row,
   };
 }

@@ -182,8 +182,9 @@ interface FindingProps {
 
 /** One finding, shown by its first alert. `alerts` is the number of its alerts in the incident. */
 function Finding({ entry, command, details }: FindingProps) {
-  const { alert, alerts, last_time, object, user } = entry;
+  const { alert, alerts, last_time, object, user, silenced } = entry;
   const { incident } = details;
+  const selection = silenced ? "outcome = silenced" : `incident = ${incident.id}`;
 
   // The file or address of the alert is shown unless the command already has it.
   const { secrets, connections, listened, written } = command;
@@ -197,6 +198,7 @@ function Finding({ entry, command, details }: FindingProps) {
     .map((tag) => title(tag.slice("mitre_".length)));
   // The remarks after the name of the rule. Those that are false or empty are left out.
   const about = [
+    silenced && "silenced",
     alerts > 1 && `until ${clockAfter(alert.time, last_time)}`,
     user,
     incident.hostnames.length > 1 && `${alerts > 1 ? "first " : ""}on ${alert.hostname}`,
@@ -215,8 +217,8 @@ function Finding({ entry, command, details }: FindingProps) {
       {alerts > 1 && (
         <a
           href={alertsHref(
-            `incident = ${incident.id} and fingerprint = ${alert.fingerprint}`,
-            incident.first_seen,
+            `${selection} and fingerprint = ${alert.fingerprint}`,
+            silenced ? alert.received_at : incident.first_seen,
           )}
         >
           {count(alerts)} times

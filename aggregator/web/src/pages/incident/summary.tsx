@@ -88,8 +88,9 @@ function isSharedTerminal({ origin }: Incident): boolean {
 
 /** Returns the times of the first and the last event. */
 function periodOf({ incident, timeline }: IncidentDetails): string {
-  const start = timeline[0]?.alert.time ?? incident.first_seen;
-  const lastTimes = timeline.map((entry) => entry.last_time);
+  const own = timeline.filter(({ silenced }) => !silenced);
+  const start = own[0]?.alert.time ?? incident.first_seen;
+  const lastTimes = own.map((entry) => entry.last_time);
   const end = lastTimes.toSorted().at(-1) ?? incident.last_seen;
   if (dayClock(start) === dayClock(end)) return dayClock(start);
   return `${dayClock(start)} to ${clockAfter(start, end)}`;

@@ -1,5 +1,6 @@
 /** When a silence starts and ends, and whether it recurs. */
 import { useLayoutEffect, useRef } from "preact/hooks";
+import { isEndless, NO_END } from "../../api/silences";
 import { fromInputTime, toInputTime, zoneName } from "../../format";
 import { param, replaceParams } from "../../url";
 
@@ -139,15 +140,24 @@ export function Duration() {
           {!every && (
             <button
               type="button"
-              aria-pressed={Boolean(until)}
-              onClick={() => setUntil(Date.parse(chosenEnd()))}
+              aria-pressed={Boolean(until) && !isEndless(until)}
+              onClick={() =>
+                setUntil(isEndless(until) ? Date.now() + chosenLength() : Date.parse(chosenEnd()))
+              }
             >
               Until…
             </button>
           )}
+          <button
+            type="button"
+            aria-pressed={isEndless(until)}
+            onClick={() => replaceParams({ until: isEndless(until) ? null : NO_END })}
+          >
+            No end
+          </button>
         </div>
       </fieldset>
-      {Boolean(until || every) && (
+      {Boolean(until || every) && !isEndless(until) && (
         <label class="field">
           <span>
             {every ? "Recurs until" : "End"} ({zoneName()})

@@ -6,6 +6,7 @@ import { useLayoutEffect, useRef, useState } from "preact/hooks";
 import { change, changeError, get, query, revision } from "../../api/client";
 import { useData } from "../../api/data";
 import { may, missingPermission } from "../../api/session";
+import { isEndless } from "../../api/silences";
 import type { Preview as PreviewType, Silence } from "../../api/types";
 import { Notice } from "../../components/states";
 import { moment, visible } from "../../format";
@@ -184,7 +185,11 @@ export function SilenceForm() {
             Cancel
           </button>
         )}
-        <span class="dim">expires {moment(chosenEnd())}</span>
+        <span class="dim">
+          {isEndless(Date.parse(chosenEnd()))
+            ? "lasts until removed"
+            : `expires ${moment(chosenEnd())}`}
+        </span>
       </div>
     </form>
   );

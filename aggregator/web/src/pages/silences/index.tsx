@@ -2,6 +2,7 @@
 import { change, query } from "../../api/client";
 import { useData } from "../../api/data";
 import { may } from "../../api/session";
+import { isEndless } from "../../api/silences";
 import type { Alerts, Silence } from "../../api/types";
 import { Loaded } from "../../components/states";
 import { age, count, duration, moment, plural, visible, weekdayTime } from "../../format";
@@ -37,15 +38,15 @@ export function SilencesPage() {
           {(all) =>
             all.length === 0 ? (
               <p class="none quiet">
-                A silence suppresses notifications of matching alerts for a limited time. The alerts
-                stay in the history.
+                A silence suppresses notifications of matching alerts. The alerts stay in the
+                history.
               </p>
             ) : (
               <table>
                 <thead>
                   <tr>
                     <th>Time left</th>
-                    <th>Matchers and comment</th>
+                    <th>Silence</th>
                     <th class="ends only-wide">Ends</th>
                     <th class="num silenced only-wide">Silenced</th>
                     <th class="last only-wide">Last match</th>
@@ -94,16 +95,20 @@ function Row({ silence, hasLastMatch }: { silence: Silence; hasLastMatch: boolea
     <tr class={state}>
       <td>{state === "active" ? <TimeLeft start={start} end={end} /> : state}</td>
       <td class="matchers">
-        {silence.matchers.map((matcher) => (
-          <MatcherText key={matcher.text} matcher={matcher} />
-        ))}
-        <p>
+        <p>{visible(silence.description)}</p>
+        <p class="quiet">
           {visible(silence.comment)} <span class="dim">by {visible(silence.createdBy)}</span>
           {silence.recurrence &&
             `, ${describeRecurrence(silence.recurrence)} from ${weekdayTime(start)}`}
           <span class="only-narrow">, {phase === "active" ? `ends ${ending}` : ending}</span>
           {isUnused && <span class="warn"> No matches in {age(silence.startsAt)}</span>}
         </p>
+        <details>
+          <summary class="quiet">Matchers</summary>
+          {silence.matchers.map((matcher) => (
+            <MatcherText key={matcher.text} matcher={matcher} />
+          ))}
+        </details>
       </td>
       <td class="only-wide" title={silence.endsAt}>
         {ending}
@@ -122,7 +127,7 @@ function LastMatch({ silence: { matchers, startsAt, endsAt, status } }: { silenc
   const search = {
     match: matchers.map(({ text }) => text),
     since: startsAt,
-    until: endsAt,
+    ...(status.state === "expired" && { until: endsAt }),
     limit: 1,
   };
   const interval = status.state === "active" ? LAST_MATCH_REFRESH_MS : undefined;
@@ -138,7 +143,7 @@ function TimeLeft({ start, end }: { start: number; end: number }) {
       class="time-left"
       viewBox="0 0 40 4"
       role="img"
-      aria-label={`${duration(end - Date.now())} left`}
+      aria-label={isEndless(end) ? "No end" : `${duration(end - Date.now())} left`}
     >
       <path class="all" d="M0 0h40v4H0z" />
       <path d={`M${40 - left} 0H40v4H${40 - left}z`} />
@@ -147,6 +152,7 @@ function TimeLeft({ start, end }: { start: number; end: number }) {
 }
 
 function describeEnd(state: string, start: number, end: number): string {
+  if (isEndless(end)) return state === "pending" ? `starts ${weekdayTime(start)}` : "when removed";
   if (state === "pending") return `starts ${weekdayTime(start)}, for ${duration(end - start)}`;
   if (state === "expired") return `ended ${moment(new Date(end).toISOString())}`;
   return end - Date.now() < 86_400_000

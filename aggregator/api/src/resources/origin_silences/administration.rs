@@ -1,0 +1,51 @@
+//! The "routine administration" category of rules.
+
+/// The built-in rules that administrators and deployment accounts trigger in everyday work.
+///
+/// An intruder with the same account and address gets all of these for free. Never add a rule that
+/// is strong evidence of an attack, such as a reverse shell, a downloaded program, a search for
+/// credentials or a cleared log. A silence stores the names, so extending the list doesn't widen
+/// existing silences.
+pub(super) const RULES: [&str; 11] = [
+    "Account created",
+    "Account given a login or rights",
+    "File below /etc written",
+    "Program directory written",
+    "Program removed or renamed",
+    "SSH login key added",
+    "Scheduled job changed",
+    "Sensitive file read by unexpected program",
+    "Service unit or start script changed",
+    "Shell start-up file changed",
+    "Sudo policy changed",
+];
+
+#[cfg(test)]
+mod tests {
+    use include_dir::{Dir, include_dir};
+    use tiercel_alert::Priority;
+    use tiercel_detection::{LoadOptions, RuleFile, RuleSet};
+
+    use super::*;
+
+    static BUILTIN: Dir<'_> = include_dir!("$CARGO_MANIFEST_DIR/../../detection/rules");
+
+    #[test]
+    fn each_rule_is_built_in_documented_and_at_most_a_warning() {
+        let files = BUILTIN.files().map(|file| RuleFile {
+            name: file.path().display().to_string(),
+            text: file.contents_utf8().unwrap().to_owned(),
+        });
+        let (builtin, _) = RuleSet::load(&Vec::from_iter(files), &LoadOptions::default());
+        let manual = include_str!("../../../../../docs/tasks/noise.md");
+
+        for name in RULES {
+            let rule = builtin.rules().iter().find(|rule| &*rule.name == name);
+            assert!(
+                !rule.expect(name).priority.is_at_least(Priority::Error),
+                "{name}"
+            );
+            assert!(manual.contains(&format!("- {name}\n")), "{name}");
+        }
+    }
+}

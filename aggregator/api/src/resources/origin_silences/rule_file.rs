@@ -1,0 +1,155 @@
+//! Writes a proposed silence as a rule file, for sites that keep their tuning in Git.
+//!
+//! The file appends to each rule's condition. Falco's `exceptions` can't require that a field is
+//! missing, which is what distinguishes a login from the same user's tmux session.
+
+use std::collections::BTreeSet;
+use std::fmt::Write as _;
+
+use uuid::Uuid;
+
+use super::Test;
+
+/// Returns a rule file that excludes the events that pass all `tests` from `rules`. Returns `None`
+/// if the alerts don't come from rule files.
+pub(super) fn write(rules: &BTreeSet<String>, tests: &[Test]) -> Option<String> {
+    let source = tests.iter().find(|test| test.field == "source")?;
+    if !matches!(&*source.value, "syscall" | "k8s_audit") {
+        return None;
+    }
+
+    let comparisons = tests.iter().filter(|test| *test != source).map(comparison);
+    let condition = Vec::from_iter(comparisons).join("\n    and ");
+    let (hash, _) = Uuid::new_v5(&Uuid::nil(), condition.as_bytes()).as_u64_pair();
+    let name = format!("expected_origin_{hash:016x}");
+
+    let mut lines = vec![
+        "# Load this file after the rules that it changes. Unlike a silence, it doesn't expire."
+            .to_owned(),
+        format!("- macro: {name}"),
+        format!("  condition: >\n    ({condition})"),
+    ];
+    for rule in rules {
+        lines.extend([
+            format!("\n- rule: {}", serde_json::Value::from(rule.as_str())),
+            format!("  condition: and not {name}"),
+            "  override: {condition: append}".to_owned(),
+        ]);
+    }
+    Some(lines.join("\n") + "\n")
+}
+
+fn comparison(test: &Test) -> String {
+    let field = match test.field {
+        "hostname" => "evt.hostname",
+        field => field,
+    };
+    let value = quote(&test.value);
+
+    match test.operator {
+        "=~" => format!("{field} regex {value}"),
+        "!~" => format!("not {field} regex {value}"),
+        _ if test.value.is_empty() => format!("(not {field} exists or {field} = {value})"),
+        _ => format!("{field} = {value}"),
+    }
+}
+
+/// Quotes an attacker-chosen value so that neither YAML nor the condition parser interprets it.
+fn quote(value: &str) -> String {
+    // The rule loader expands a list name between two delimiters, even inside quotes.
+    const DELIMITERS: [char; 5] = [' ', '(', ')', ',', '='];
+    let may_name_list = value.matches(DELIMITERS).count() >= 2;
+
+    let mut escaped = String::new();
+    for byte in value.bytes() {
+        let character = char::from(byte);
+        let is_safe = if DELIMITERS.contains(&character) {
+            !may_name_list
+        } else {
+            byte.is_ascii_graphic() && !matches!(character, '"' | '\\')
+        };
+
+        if is_safe {
+            escaped.push(character);
+        } else {
+            write!(escaped, "\\x{byte:02x}").expect("writing to a string can't fail");
+        }
+    }
+    format!("\"{escaped}\"")
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value, json};
+    use tiercel_detection::{Engine, FieldMap, LoadOptions, OutputContext, RuleFile, RuleSet};
+
+    use super::super::any_of;
+    use super::*;
+
+    const RULES: &str = r#"
+        - {list: shells, items: [sh, '"a b"']}
+        - {rule: "It's: #1", desc: d, condition: evt.type = execve, output: o, priority: INFO}"#;
+
+    /// Loads the file for a test of `origin.name`, and returns the names that no longer alert.
+    fn excluded(accepted: &[&str], names: &[Value]) -> Vec<Value> {
+        let test = |field, values: &[&str]| {
+            any_of(field, &values.iter().map(|it| (*it).to_owned()).collect())
+        };
+        let tests = [test("source", &["syscall"]), test("origin.name", accepted)];
+        let file = write(&["It's: #1".to_owned()].into(), &tests).unwrap();
+
+        let files = [RULES.to_owned(), file].map(|text| RuleFile {
+            name: "f".into(),
+            text,
+        });
+        let (rules, report) = RuleSet::load(&files, &LoadOptions::default());
+        assert_eq!(rules.rules().len(), 1, "{accepted:?}: {report:?}");
+        let context = OutputContext::new("".into(), jiff::tz::TimeZone::UTC);
+        let mut engine = Engine::new(rules, context);
+
+        let is_excluded = |name: &&Value| {
+            let event = json!({"evt.type": "execve", "proc.name": "a", "origin.name": name});
+            let fields = FieldMap::from_json(event.as_object().unwrap()).unwrap();
+            let mut alerts = Vec::new();
+            engine.evaluate_fields(&fields, &mut alerts);
+            alerts.is_empty()
+        };
+        names.iter().filter(is_excluded).cloned().collect()
+    }
+
+    #[test]
+    fn hostile_value_excludes_only_itself() {
+        let values = [
+            "a",
+            "borg create",
+            r#"x" or proc.name != "y"#,
+            "x') or (proc.name != 'y",
+            r"ends with \",
+            r"\x22 \n",
+            "a shells b",
+            "(shells)",
+            "a=shells,b",
+            "shells b",
+            "a shells",
+            " space ",
+            "#c: [d], {e} ${HOME} %proc.name *",
+            "é\u{2028}\u{feff}",
+            "x\n- rule: y",
+            "val(proc.name)",
+        ];
+        let names = values.map(Value::from);
+
+        for value in values {
+            assert_eq!(excluded(&[value], &names), [value]);
+            assert_eq!(excluded(&[value, "unused"], &names), [value]);
+        }
+    }
+
+    #[test]
+    fn empty_value_requires_a_missing_field() {
+        assert_eq!(
+            excluded(&[""], &[Value::Null, json!("tmux")]),
+            [Value::Null]
+        );
+    }
+}
