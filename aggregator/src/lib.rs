@@ -16,8 +16,7 @@
 //! 4. On the leader, [`dispatch`] claims these notifications, sends them and commits the results.
 //!
 //! [`agents`], [`backups`], [`health`], [`history`] and [`watchdog`] are background tasks.
-//! [`no_quorum`] sends critical alerts while the cluster cannot commit. [`requests`] lets the API
-//! ask agents.
+//! [`requests`] lets the API ask agents.
 //!
 //! Start reading at [`app::run`], which starts all parts, and then follow an alert from
 //! `ingest/session.rs` to `dispatch/receiver_worker.rs`.
@@ -32,7 +31,6 @@ pub mod history;
 pub mod http_input;
 pub mod ingest;
 pub mod metrics;
-pub mod no_quorum;
 mod progress;
 pub mod requests;
 pub mod watchdog;

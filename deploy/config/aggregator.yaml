@@ -28,7 +28,7 @@ cluster:
   election_timeout: {min: 2s, max: 3s}
   checksum_interval: 5m             # how often the members compare checksums of their states
 
-# The sections from here to `no_quorum` are the same on all nodes. Change them on any node: all use them without a restart.
+# The sections from here to `watchdog` are the same on all nodes. Change them on any node: all use them without a restart.
 dedup: {window: 5m}                 # alerts of the same finding within it are counted, but not sent again
 
 rate_limit: {per_minute: 60, burst: 60, summary_interval: 1m}    # for each rule; alerts above it are sent as a summary
@@ -57,10 +57,6 @@ receivers:
 
 # Notification at intervals, on the way of all others. An external service alarms you when it stops (dead man's switch).
 # watchdog: {receiver: deadman, interval: 60s}
-
-# Without a leader for this time, this node sends critical alerts to these receivers itself, each finding once, marked
-# `without_quorum`. Several nodes may send the same finding. By default, nothing is sent until there is a quorum.
-# no_quorum: {receivers: [pager], after: 90s}
 
 # One node writes the state of the cluster, with all pending notifications, and reads the file back. Use another disk than
 # that of data_dir, if possible one that all nodes share.

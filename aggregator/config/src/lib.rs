@@ -42,7 +42,7 @@ use self::raw::{RawConfig, RawSharedConfig};
 
 pub use in_use::SharedCheck;
 pub use secrets::SecretFiles;
-pub use shared::{ConfigStatus, CurrentConfig, NoQuorum, SharedConfig, Watchdog};
+pub use shared::{ConfigStatus, CurrentConfig, SharedConfig, Watchdog};
 
 /// The configuration file that is read if no other one is given.
 pub const DEFAULT_PATH: &str = "/etc/tiercel/aggregator.yaml";

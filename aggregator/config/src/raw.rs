@@ -65,7 +65,6 @@ pub(super) struct RawSharedConfig {
     #[schemars(schema_with = "receivers")]
     pub(super) receivers: Vec<Section>,
     pub(super) watchdog: Option<RawWatchdog>,
-    pub(super) no_quorum: Option<RawNoQuorum>,
 }
 
 fn receivers(generator: &mut SchemaGenerator) -> Schema {
@@ -447,17 +446,6 @@ pub(super) struct RawWatchdog {
     pub(super) receiver: Located<String>,
     /// At least 1s. Default: 1m.
     pub(super) interval: Option<Located<TimeSpan>>,
-}
-
-/// Notifications of critical alerts while the cluster has no quorum, marked `without_quorum`.
-/// Default: none.
-#[derive(Debug, Deserialize, JsonSchema)]
-#[serde(deny_unknown_fields)]
-pub(super) struct RawNoQuorum {
-    /// Names of receivers.
-    pub(super) receivers: Vec<Located<String>>,
-    /// Time without a leader, at least 10s. Default: 90s.
-    pub(super) after: Option<Located<TimeSpan>>,
 }
 
 /// REST API.

@@ -32,8 +32,6 @@ pub struct SharedConfig {
     pub unused_receivers: Vec<String>,
     /// The notification that is sent at intervals to show that the cluster works.
     pub watchdog: Option<Watchdog>,
-    /// Notifications while the cluster has no quorum.
-    pub no_quorum: NoQuorum,
     /// URL of the web UI behind a proxy.
     pub external_url: Option<String>,
     /// The sections as written.
@@ -46,16 +44,6 @@ pub struct Watchdog {
     pub receiver: Text,
     /// Time between notifications.
     pub interval: Duration,
-}
-
-/// `no_quorum` in the configuration.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct NoQuorum {
-    /// How long a node must have been without a leader.
-    pub after: Duration,
-    /// Receivers to notify, if the route of the alert selects them. Empty if nothing is sent
-    /// without a quorum.
-    pub receivers: Vec<Text>,
 }
 
 impl From<Route> for SharedConfig {
@@ -75,7 +63,6 @@ impl From<Route> for SharedConfig {
             receivers: Receivers::default(),
             unused_receivers: Vec::new(),
             watchdog: None,
-            no_quorum: NoQuorum::default(),
             external_url: None,
             source: Part::default(),
         }

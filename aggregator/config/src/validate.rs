@@ -22,14 +22,14 @@ use tiercel_tls::ClientRole;
 
 use crate::raw::{
     RawAgentCa, RawApiProxy, RawBackend, RawBackup, RawClientRole, RawCluster, RawConfig, RawDedup,
-    RawHistory, RawInhibitRule, RawKubernetes, RawListen, RawMember, RawNoQuorum, RawOidc,
-    RawOidcRole, RawRateLimit, RawRoute, RawSharedConfig, RawToken, RawWatchdog,
+    RawHistory, RawInhibitRule, RawKubernetes, RawListen, RawMember, RawOidc, RawOidcRole,
+    RawRateLimit, RawRoute, RawSharedConfig, RawToken, RawWatchdog,
 };
 use crate::time_intervals::{find_intervals, time_intervals};
 use crate::{
     AgentCaSettings, ApiProxy, ApiSettings, ApiToken, BackupRetention, Cluster, Config,
-    DEFAULT_DATA_DIR, HttpInputTls, KubernetesSettings, Listen, NoQuorum, OidcRole, OidcSettings,
-    Schedule, SharedConfig, TlsFiles, Watchdog,
+    DEFAULT_DATA_DIR, HttpInputTls, KubernetesSettings, Listen, OidcRole, OidcSettings, Schedule,
+    SharedConfig, TlsFiles, Watchdog,
 };
 
 const fn seconds(seconds: u64) -> TimeSpan {
@@ -86,10 +86,6 @@ const BACKUPS_KEPT_DEFAULT: BackupRetention = BackupRetention::Newest(14);
 /// The watchdog checks every second whether a notification is due.
 const WATCHDOG_INTERVAL_MIN: TimeSpan = seconds(1);
 const WATCHDOG_INTERVAL_DEFAULT: TimeSpan = seconds(60);
-
-/// An election can take several attempts although the cluster has a quorum.
-const NO_QUORUM_AFTER_MIN: TimeSpan = seconds(10);
-const NO_QUORUM_AFTER_DEFAULT: TimeSpan = seconds(90);
 
 /// Limit for `agent_ca.renewal_grace`. It must be shorter than the time for which the state
 /// remembers removed agents, so that a removed agent cannot renew its certificate.
@@ -216,7 +212,6 @@ pub(super) fn validate_shared(raw: RawSharedConfig, document: &mut Document) -> 
         watchdog: raw
             .watchdog
             .map(|watchdog| self::watchdog(watchdog, &receiver_names, document)),
-        no_quorum: no_quorum(raw.no_quorum, &receiver_names, document),
         receivers,
         unused_receivers: Vec::new(),
         external_url,
@@ -783,25 +778,6 @@ fn watchdog(raw: RawWatchdog, receivers: &ReceiverNames<'_>, document: &mut Docu
     Watchdog {
         receiver: receivers.find(&raw.receiver, document),
         interval,
-    }
-}
-
-fn no_quorum(
-    raw: Option<RawNoQuorum>,
-    receivers: &ReceiverNames<'_>,
-    document: &mut Document,
-) -> NoQuorum {
-    let (names, after) = raw
-        .map(|raw| (raw.receivers, raw.after))
-        .unwrap_or_default();
-    NoQuorum {
-        after: document
-            .in_range(after, NO_QUORUM_AFTER_MIN.., NO_QUORUM_AFTER_DEFAULT)
-            .0,
-        receivers: names
-            .iter()
-            .map(|name| receivers.find(name, document))
-            .collect(),
     }
 }
 

@@ -26,7 +26,6 @@ fn notification(content: Content) -> Notification {
         created_at: UnixMillis(1_795_430_034_000),
         attempt: 2,
         possible_duplicate: true,
-        without_quorum: false,
         event: NotificationEvent::Alert,
         reference: None,
         thread: None,

@@ -84,7 +84,7 @@ fn feature_of(kind: &str) -> Option<&str> {
 /// What an entry has besides the section of its kind.
 #[derive(Debug, Deserialize, JsonSchema)]
 struct CommonOptions {
-    /// Name for routes, `watchdog` and `no_quorum`.
+    /// Name for routes and `watchdog`.
     #[schemars(with = "String")]
     name: Located<String>,
     /// What happens when it is unknown whether a notification was delivered. Default:

@@ -269,7 +269,6 @@ impl Core {
         );
         history::keep_activity(cluster.clone(), &self.history, stop.clone());
         watchdog::start(cluster.clone(), self.parser(), stop.clone());
-        ingest::report_no_quorum(submitter.clone(), stop.clone());
         sync::start(cluster, &self.config, config, file, stop)
     }
 

@@ -457,7 +457,6 @@ mod tests {
                 receiver,
                 audience: tiercel_state::Audience::People,
                 group: n.is_multiple_of(2).then(|| group.clone()),
-                already_notified: false,
             }
         };
         let alert = StoredAlert {

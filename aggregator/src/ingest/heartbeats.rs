@@ -115,14 +115,9 @@ impl HeartbeatBuffer {
         self.0.lock().reached_at = now;
     }
 
-    /// How long this node has not reached a leader.
-    pub fn alone_for(&self, now: Instant) -> Duration {
-        now.saturating_duration_since(self.0.lock().reached_at)
-    }
-
     /// Whether agents should connect to another member.
     pub(super) fn is_cut_off(&self, now: Instant) -> bool {
-        self.alone_for(now) >= CUT_OFF_AFTER
+        now.saturating_duration_since(self.0.lock().reached_at) >= CUT_OFF_AFTER
     }
 
     /// Number of dropped heartbeats.

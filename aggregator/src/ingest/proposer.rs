@@ -1,16 +1,11 @@
 //! Proposes collected submissions and returns each one its part of the result.
 
-use std::sync::Arc;
-use std::time::Instant;
-
 use tiercel_aggregator_config::CurrentConfig;
 use tiercel_raft::{Admitted, Cluster, Leadership, ProposeError};
 use tiercel_state::{Admission, Batch, BatchReply, Command, Reply};
 use tokio::sync::oneshot;
 
 use super::batcher::Submission;
-use super::heartbeats::HeartbeatBuffer;
-use crate::no_quorum::NoQuorumNotifier;
 
 /// Where to send the result of a submission.
 #[derive(Debug)]
@@ -26,8 +21,6 @@ pub(super) struct ReplyHandle {
 pub(super) struct Proposer {
     pub(super) cluster: Cluster,
     pub(super) config: CurrentConfig,
-    pub(super) no_quorum: Arc<NoQuorumNotifier>,
-    pub(super) heartbeats: Arc<HeartbeatBuffer>,
 }
 
 impl Proposer {
@@ -52,16 +45,7 @@ impl Proposer {
                 reply_with_error(&mut taken, |handle| handle.forwarded, &error);
                 Some(leader)
             }
-            Err(error) => {
-                // Nothing can be committed now, but critical alerts may be sent without a quorum.
-                let batches = taken.iter().flat_map(|submission| &submission.batches);
-                self.no_quorum.notify(
-                    &self.cluster,
-                    batches,
-                    self.heartbeats.alone_for(Instant::now()),
-                );
-                return reply_with_error(&mut taken, |_| true, &error);
-            }
+            Err(error) => return reply_with_error(&mut taken, |_| true, &error),
         };
         if taken.is_empty() {
             return;
@@ -74,10 +58,6 @@ impl Proposer {
             handles.push((submission.handle, submission.batches.len()));
             batches.extend(submission.batches);
         }
-
-        // Mark the receivers that this node has notified without a quorum, so that the cluster does
-        // not notify them again.
-        self.no_quorum.mark(&mut batches);
 
         let result = match forward_to {
             None => self.admit(batches).await,

@@ -44,8 +44,6 @@ pub struct IngestStats {
     pub heartbeats_dropped: u64,
     /// Alerts whose host name was replaced by the name of their agent.
     pub replaced_hostnames: u64,
-    /// Notifications sent without a quorum.
-    pub no_quorum_notifications: u64,
 }
 
 impl Counts {
@@ -64,7 +62,6 @@ impl Counts {
             pending_bytes: get(&self.pending_bytes),
             heartbeats_dropped: 0,
             replaced_hostnames: 0,
-            no_quorum_notifications: 0,
         }
     }
 }

@@ -20,7 +20,6 @@ use super::proposer::{Proposer, ReplyHandle};
 use super::rules::RuleRequests;
 use super::stats::{Counts, IngestStats, add};
 use super::{activity, bundles};
-use crate::no_quorum::NoQuorumNotifier;
 use crate::requests::AgentRequests;
 
 /// Submits alerts to the cluster. Clones share the same batcher.
@@ -37,7 +36,6 @@ pub struct AlertSubmitter {
     pub(super) activity_permits: Arc<Semaphore>,
     agent_requests: AgentRequests,
     pub(super) verifications: Arc<Turns>,
-    pub(super) no_quorum: Arc<NoQuorumNotifier>,
 }
 
 /// Starts the batcher on a thread of its own. While `history` is congested, the leader proposes
@@ -57,13 +55,10 @@ pub fn start_in(
     let counts = Arc::new(Counts::default());
     let heartbeats = Arc::new(HeartbeatBuffer::new(Instant::now()));
     let config = parser.config().clone();
-    let no_quorum = Arc::new(NoQuorumNotifier::new(config.clone()));
 
     let proposer = Proposer {
         cluster: cluster.clone(),
         config,
-        no_quorum: no_quorum.clone(),
-        heartbeats: heartbeats.clone(),
     };
     let actor = BatcherActor::new(proposer, counts.clone(), history);
     let batcher = BatcherActor::start_in_arbiter(arbiter, |_| actor);
@@ -80,7 +75,6 @@ pub fn start_in(
         activity_turns: Arc::default(),
         activity_permits: Arc::new(Semaphore::new(activity::IN_FLIGHT_MAX)),
         verifications: Arc::default(),
-        no_quorum,
     }
 }
 
@@ -94,7 +88,6 @@ impl AlertSubmitter {
                 .load(std::sync::atomic::Ordering::Relaxed),
             heartbeats_dropped: self.heartbeats.dropped(),
             replaced_hostnames: self.parser.replaced_hostnames(),
-            no_quorum_notifications: self.no_quorum.delivered(),
             ..self.counts.stats()
         }
     }

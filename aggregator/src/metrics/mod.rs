@@ -491,10 +491,6 @@ fn write_ingest(exposition: &mut Exposition, stats: &IngestStats) {
         (names::INGEST_PENDING_BYTES, stats.pending_bytes),
         (names::INGEST_HEARTBEATS_DROPPED, stats.heartbeats_dropped),
         (names::INGEST_REPLACED_HOSTNAMES, stats.replaced_hostnames),
-        (
-            names::NO_QUORUM_NOTIFICATIONS,
-            stats.no_quorum_notifications,
-        ),
     ] {
         exposition.single(family, value);
     }

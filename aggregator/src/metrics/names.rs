@@ -261,10 +261,6 @@ pub(super) const INGEST_REPLACED_HOSTNAMES: Family = counter(
     "tiercel_aggregator_ingest_replaced_hostnames_total",
     "Alerts received by this node whose host name was replaced by the name of their agent.",
 );
-pub(super) const NO_QUORUM_NOTIFICATIONS: Family = counter(
-    "tiercel_aggregator_no_quorum_notifications_total",
-    "Notifications that this node sent without a quorum. Other nodes may have sent the same ones.",
-);
 pub(super) const INGEST_PENDING_BYTES: Family = gauge(
     "tiercel_aggregator_ingest_pending_bytes",
     "Size of the alerts that wait for a proposal on this node.",

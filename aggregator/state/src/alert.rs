@@ -130,8 +130,6 @@ pub struct Target {
     pub audience: Audience,
     /// The group of the finding, if its route has `group_by`.
     pub group: Option<Arc<Grouping>>,
-    /// Whether a member without quorum has already notified this receiver.
-    pub already_notified: bool,
 }
 
 /// Who reads the notifications of a receiver.
@@ -150,7 +148,6 @@ impl Target {
             receiver: receiver.into(),
             audience: Audience::Programs,
             group: None,
-            already_notified: false,
         }
     }
 }

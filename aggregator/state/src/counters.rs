@@ -65,7 +65,7 @@ pub struct Counters {
     pub inhibition_sources_dropped: u64,
 
     /// Pairs of alert and receiver: each notified or rate-limited alert counts once for each of its
-    /// receivers. The next six counters add up to this one.
+    /// receivers. The next five counters add up to this one.
     pub routed: u64,
     /// Pairs of alert and receiver that became a notification for one finding.
     pub routed_notified: u64,
@@ -78,9 +78,6 @@ pub struct Counters {
     pub routed_grouped: u64,
     /// Pairs of alert and receiver whose finding was already waiting.
     pub routed_known: u64,
-    /// Pairs of alert and receiver for which a member without quorum had already sent a
-    /// notification.
-    pub routed_without_quorum: u64,
     /// Pairs of alert and receiver that have waited, also in a summary, and are now part of a
     /// notification.
     pub routed_sent_later: u64,
@@ -173,14 +170,13 @@ impl Counters {
     }
 
     /// Pairs of alert and receiver, by outcome.
-    pub fn routed_by_outcome(&self) -> [(&'static str, u64); 6] {
+    pub fn routed_by_outcome(&self) -> [(&'static str, u64); 5] {
         [
             ("notified", self.routed_notified),
             ("rate_limited", self.routed_rate_limited),
             ("outbox_full", self.routed_overflowed),
             ("grouped", self.routed_grouped),
             ("already_waiting", self.routed_known),
-            ("without_quorum", self.routed_without_quorum),
         ]
     }
 

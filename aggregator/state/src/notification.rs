@@ -47,9 +47,6 @@ pub struct Notification {
     pub attempt: u32,
     /// An earlier attempt with an unknown result may have been delivered. Differs between attempts.
     pub possible_duplicate: bool,
-    /// Whether a member without quorum sends the notification. It then has no `id`, and other
-    /// members may send it too.
-    pub without_quorum: bool,
     /// Why the notification is sent.
     pub event: NotificationEvent,
     /// The earlier message that this notification edits, as the receiver identified it.
@@ -170,7 +167,6 @@ impl Notification {
             created_at: now,
             attempt: 1,
             possible_duplicate: false,
-            without_quorum: false,
             event: NotificationEvent::Alert,
             reference: None,
             thread: None,

@@ -31,8 +31,6 @@ struct Envelope<'a> {
     receiver: &'a str,
     attempt: u32,
     possible_duplicate: bool,
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
-    without_quorum: bool,
     created_at: String,
     first_seen: String,
     last_seen: String,
@@ -153,7 +151,6 @@ fn envelope(notification: &Notification) -> Envelope<'_> {
         receiver: &notification.receiver,
         attempt: notification.attempt,
         possible_duplicate: notification.possible_duplicate,
-        without_quorum: notification.without_quorum,
         created_at: rfc3339(notification.created_at),
         first_seen: rfc3339(parts.first_seen),
         last_seen: rfc3339(parts.last_seen),

@@ -123,8 +123,7 @@ pub(super) fn web_ui(external_url: &str, notification: &Notification, alert: &Al
     }
 
     if let Content::Finding(finding) = &notification.content
-        // The history lacks alerts sent without a quorum, and watchdog alerts (sequence number 0).
-        && !notification.without_quorum
+        // The history lacks watchdog alerts (sequence number 0).
         && finding.alert_id.sequence.0 > 0
     {
         return format!("{external_url}/alerts/{}", finding.alert_id);

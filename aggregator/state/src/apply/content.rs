@@ -68,7 +68,6 @@ impl State {
             created_at: row.created_at,
             attempt: row.attempts,
             possible_duplicate: row.result_unknown,
-            without_quorum: false,
             event,
             reference: edited,
             thread: replied_to,

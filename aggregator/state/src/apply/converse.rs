@@ -46,7 +46,7 @@ pub(super) struct Passed {
 }
 
 impl Passed {
-    pub(super) fn at_once() -> Self {
+    fn at_once() -> Self {
         Self {
             repeat_ms: 0,
             is_only_counted: false,

@@ -149,12 +149,7 @@ impl State {
             let number = offer.entry.number;
 
             self.counters.routed += 1;
-            let passed = if target.already_notified {
-                self.counters.routed_without_quorum += 1;
-                Passed::at_once()
-            } else {
-                self.pass(offer, &mut rate_limit, policy, effects)
-            };
+            let passed = self.pass(offer, &mut rate_limit, policy, effects);
 
             let mark = Mark {
                 receiver: target.receiver.clone(),

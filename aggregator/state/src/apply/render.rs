@@ -250,7 +250,6 @@ impl State {
             ("routed overflowed", counters.routed_overflowed),
             ("routed grouped", counters.routed_grouped),
             ("routed known", counters.routed_known),
-            ("routed without quorum", counters.routed_without_quorum),
             ("routed sent later", counters.routed_sent_later),
             ("routed cancelled", counters.routed_cancelled),
             ("notifications", counters.notifications),

@@ -252,7 +252,6 @@ impl Route {
             receiver: self.receiver.clone(),
             audience,
             group,
-            already_notified: false,
         }
     }
 
@@ -561,7 +560,7 @@ mod tests {
             default [""] ChildMatched
             chat ["", ""] Muted("night")
             shells ["", "rule = A, proc.name = sh"] NotMatched("proc.name = sh")
-            pager ["", "rule = A, priority <= error"] Selected(Target { receiver: "pager", audience: Programs, group: None, already_notified: false })
+            pager ["", "rule = A, priority <= error"] Selected(Target { receiver: "pager", audience: Programs, group: None })
             databases ["", "rule = A, priority <= error", "hostname =~ db.*"] NotMatched("hostname =~ db.*")
             rest ["", ""] NotReached"#]].assert_eq(&results.join("\n"));
 

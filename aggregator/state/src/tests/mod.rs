@@ -497,15 +497,8 @@ pub(crate) fn alert_from(node: &str, rule: &str) -> StoredAlert {
 /// Returns the target for the name of a receiver in a script.
 /// `chat` gets one group with a `group_wait` of ten seconds, a `group_interval` of a minute and a
 /// `repeat_interval` of ten minutes; `desk` is the same without `group_wait`. People read `pager`,
-/// `slack` and `inbox`, and programs read all other receivers. A final `!` says that a member without quorum has already notified
-/// the receiver.
+/// `slack` and `inbox`, and programs read all other receivers.
 fn target(receiver: &str) -> Target {
-    if let Some(receiver) = receiver.strip_suffix('!') {
-        return Target {
-            already_notified: true,
-            ..target(receiver)
-        };
-    }
     let wait_ms = match receiver {
         "chat" => 10_000,
         "desk" => 0,
@@ -530,7 +523,6 @@ fn target(receiver: &str) -> Target {
         receiver: receiver.into(),
         audience: Audience::Programs,
         group: Some(Arc::new(group)),
-        already_notified: false,
     }
 }
 

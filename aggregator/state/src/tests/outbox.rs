@@ -284,55 +284,6 @@ fn at_most_one_watchdog_is_pending_and_it_is_no_alert() {
     );
 }
 
-/// A member without quorum has already notified `pager` about `a`, and `chat` about `b`. When the
-/// cluster accepts these alerts, both receivers count as notified (`routed without quorum 2`), so
-/// the next alert of `a` is a duplicate. Only `hook` gets a notification.
-///
-/// The expected text repeats each command, followed by its indented results.
-/// * `direct RULE@RECEIVER,RECEIVER` is an alert without a spool, which the state numbers and acks
-///   (`Accepted`). `!` marks a receiver that was notified without a quorum.
-/// * `1 a notified pager hook` is the outcome of alert 1, of the rule `a`. `enqueued for hook`
-///   means that a notification has become pending.
-/// * `show` prints the state, from the line `cluster` to the counters that are not 0. Each
-///   `notification` line is one that is not delivered yet. An alert ID ends with the number of the
-///   alert.
-#[test]
-fn receiver_notified_without_quorum_is_not_notified_again() {
-    check(
-        "
-        1s direct a@pager!,hook
-        2s direct b@chat!
-        3s direct a@pager
-        4s show
-        ",
-        expect![[r#"
-            1s direct a@pager!,hook
-              Accepted { through: Sequence(1) }
-              enqueued for hook
-              1 a notified pager hook
-            2s direct b@chat!
-              Accepted { through: Sequence(2) }
-              2 b notified chat
-            3s direct a@pager
-              Accepted { through: Sequence(3) }
-              3 a duplicate of 1, seen 2
-            cluster - at 3.000s
-            direct through 3
-            incident a: open, 1 findings, 2 alerts
-            incident b: open, 1 findings, 1 alerts
-            2 rate limits in use
-            notification 1 to hook: a 0-0-1-1 suppressed 0, due at 1.000s, 0 attempts
-            accepted 3
-            duplicates 1
-            notified 2
-            routed 3
-            routed notified 1
-            routed without quorum 2
-            notifications 1
-        "#]],
-    );
-}
-
 /// `run` applies one line of a script at the time with which it begins. `direct RULE` brings an
 /// alert, `claim N` begins an attempt to deliver notification N, and `rejected N/1` is the receiver
 /// that rejects this first attempt. `imbalance` is 0 if the counters add up.

@@ -11,7 +11,7 @@
 {{- $writesReports := eq (toString (($sidekick.config).policyreport).enabled) "true" }}
 {{- range $config.receivers }}{{ if hasKey . "policy_report" }}{{ $writesReports = true }}{{ end }}{{ end }}
 {{- /* Without the import, the aggregators use changes of the shared keys without a restart. */}}
-{{- $restarts := empty $imported | ternary (omit $config "agents" "dedup" "external_url" "inhibit_rules" "lists" "no_quorum" "rate_limit" "receivers" "route" "time_intervals" "watchdog") $config }}
+{{- $restarts := empty $imported | ternary (omit $config "agents" "dedup" "external_url" "inhibit_rules" "lists" "rate_limit" "receivers" "route" "time_intervals" "watchdog") $config }}
 {{- $persistence := .Values.aggregator.persistence }}
 {{- /* The Secret is mounted before it exists. A new mount restarts the members, and the last ones would lack it for a new receiver meanwhile. */}}
 {{- $secretName := .Values.aggregator.secretName | default (printf "%s-receivers" $service) }}

@@ -1,5 +1,4 @@
-//! Stops two of three members: the third sends only critical notifications, and the watchdog stops.
-//! After the restart, no alert is notified again.
+//! Stops two of three members. The watchdog must stop, and resume once the quorum is back.
 
 #![expect(clippy::unwrap_used, reason = "tests panic on errors")]
 
@@ -16,7 +15,6 @@ const LIMIT: Duration = Duration::from_secs(90);
 const REMAINING: usize = 0;
 
 const WATCHDOG: &str = "Tiercel internal: watchdog";
-const REPORT: &str = "Tiercel internal: notified without quorum";
 
 struct Setup {
     cluster: Cluster,
@@ -26,7 +24,7 @@ struct Setup {
 
 impl Setup {
     fn start() -> Self {
-        let scratch = Scratch::new("no-quorum").unwrap();
+        let scratch = Scratch::new("watchdog").unwrap();
         let pki = Pki::create(&scratch.join("pki")).unwrap();
         let receiver = WebhookReceiver::start().unwrap();
         let setup = ClusterSetup {
@@ -35,7 +33,6 @@ impl Setup {
             rate_per_minute: 60,
         };
         let settings = json!({
-            "no_quorum": { "receivers": ["hook"], "after": "10s" },
             "watchdog": { "receiver": "hook", "interval": "1s" },
         });
         let hosts = [(); 3].map(|()| Host::loopback());
@@ -73,11 +70,11 @@ fn alert(rule: &str, priority: &str) -> Value {
     })
 }
 
-/// `Setup` starts three members with `no_quorum` enabled and a watchdog notification every second.
+/// `Setup` starts three members with a watchdog notification every second.
 /// The member at the position `REMAINING` stays alive. `notifications` returns what the receiver
 /// has got for a rule.
 #[test]
-fn only_critical_alerts_are_notified_without_quorum() {
+fn watchdog_and_notifications_stop_without_a_quorum() {
     let (critical, warning) = (
         alert("Container escape", "Critical"),
         alert("Odd file", "Warning"),
@@ -100,14 +97,13 @@ fn only_critical_alerts_are_notified_without_quorum() {
             200
         )
     };
-    setup.wait_for("the critical alert", || {
-        post(&warning);
+    setup.wait_for("the loss of the quorum", || {
         post(&critical);
-        (!setup.notifications("Container escape").is_empty()).then_some(())
+        let status = setup.cluster.get(REMAINING, "/api/v1/status").ok()?;
+        (status["ready"] == false).then_some(())
     });
 
-    // Two more seconds of repetitions notify nothing: the critical alert stays at one notification,
-    // and the warning at none.
+    // Nothing is sent for the next two seconds, which is twice the watchdog interval.
     let watchdogs = setup.notifications(WATCHDOG).len();
     for _ in 0..4 {
         post(&warning);
@@ -119,16 +115,10 @@ fn only_critical_alerts_are_notified_without_quorum() {
         watchdogs,
         "the watchdog must stop without quorum"
     );
-    let notifications = setup.notifications("Container escape");
-    assert_eq!(notifications.len(), 1, "{notifications:?}");
-    assert_eq!(
-        notifications[0].body["tiercel"]["without_quorum"], true,
-        "{notifications:?}"
-    );
+    assert_eq!(setup.notifications("Container escape").len(), 0);
     assert_eq!(setup.notifications("Odd file").len(), 0);
 
-    // With a quorum again, both alerts are accepted. The warning is notified, the critical alert is
-    // not repeated, and a report counts the one notification that was sent without a quorum.
+    // With a quorum again, both alerts are accepted and delivered.
     for position in (0..3).filter(|position| *position != REMAINING) {
         setup.cluster.node_mut(position).restart().unwrap();
     }
@@ -137,8 +127,8 @@ fn only_critical_alerts_are_notified_without_quorum() {
             (setup.cluster.post_alert(REMAINING, alert).ok()? == 200).then_some(())
         });
     }
-    setup.wait_for("the report", || {
-        (!setup.notifications(REPORT).is_empty()).then_some(())
+    setup.wait_for("the critical alert", || {
+        (!setup.notifications("Container escape").is_empty()).then_some(())
     });
     setup.wait_for("the other alert", || {
         (!setup.notifications("Odd file").is_empty()).then_some(())
@@ -149,10 +139,8 @@ fn only_critical_alerts_are_notified_without_quorum() {
     assert_eq!(
         setup.notifications("Container escape").len(),
         1,
-        "the receiver was already notified"
+        "repeated posts are deduplicated"
     );
-    let report = &setup.notifications(REPORT)[0].body["output_fields"];
-    assert_eq!(report["no_quorum.notifications"], 1, "{report}");
 
     // The imbalance is the difference between counters of the cluster that must be equal.
     let counters = setup.cluster.get(REMAINING, "/api/v1/counters").unwrap();
