@@ -20,8 +20,8 @@ use crate::server::extract::Json;
 use crate::server::{openapi, readiness};
 use crate::v1::{
     action_links, activity, agent_tokens, agents, alerts, audit, bundles, cluster, conditions,
-    config, explain, export, findings, incidents, notes, notifications, processes, queue,
-    receivers, revocations, rules, search, session, sso, status, stream, suspension, users, views,
+    config, explain, export, findings, incidents, notifications, processes, queue, receivers,
+    revocations, rules, search, session, sso, status, stream, suspension, users, views,
 };
 use crate::{Api, ApiError, auth};
 
@@ -122,8 +122,6 @@ fn findings() -> Vec<Endpoint> {
         route(GET, "/findings", "List findings", Read, findings::list)
             .paged()
             .obeying_scope(),
-        route(GET, "/notes", "List notes", Read, notes::list),
-        route(POST, "/notes", "Add note", Acknowledge, notes::add),
         route(
             GET,
             "/silences/preview",

@@ -99,6 +99,5 @@ pub use triage::decision::{
     Classification, Decision, IncidentEvent, IncidentStatus, LogEntry, SeenIncident,
 };
 pub use triage::incident::{Contributor, Incident, IncidentRule, Place};
-pub use triage::notes::{Note, NoteSubject};
 pub use triage::views::View;
 pub use user_action::UserAction;

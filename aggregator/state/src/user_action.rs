@@ -7,7 +7,7 @@ use uuid::Uuid;
 
 use super::{
     AccountChange, AgentTokenChange, BundleChange, Change, Decision, NewConfig, NewRevocation,
-    Note, NotificationId, RuleSet, SeenIncident, Silence, UnixMillis, View,
+    NotificationId, RuleSet, SeenIncident, Silence, UnixMillis, View,
 };
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -27,7 +27,6 @@ pub enum UserAction {
         /// What the author says about the decision, for the log of each incident.
         note: Text,
     },
-    AddNote(Note),
     /// Removes a view of the author.
     RemoveView {
         /// Name of the view.

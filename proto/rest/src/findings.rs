@@ -1,4 +1,4 @@
-//! Findings, notes and saved views.
+//! Findings and saved views.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -6,7 +6,6 @@ use serde::{Deserialize, Serialize};
 use crate::alerts::{Alert, Priority};
 use crate::common::Empty;
 use crate::incidents::{Classification, Incident, IncidentStatus};
-use crate::string_enum::string_enum;
 
 /// One page of findings.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
@@ -90,8 +89,6 @@ pub enum StreamEvent {
     Duplicate(Duplicates),
     /// An incident that is new, or whose revision, status, assignee or log has changed.
     Incident(Box<Incident>),
-    /// A new note.
-    Note(Note),
     /// The status of the cluster, at the beginning and after changes.
     Status(StreamStatus),
     /// The client missed too many events, or the node lacks some alerts. The stream continues, but
@@ -120,54 +117,6 @@ pub struct StreamStatus {
     pub failed_notifications: usize,
     /// Whether the cluster has a leader.
     pub has_leader: bool,
-}
-
-/// Notes, newest first.
-#[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
-#[serde(default)]
-pub struct Notes {
-    /// The notes.
-    pub notes: Vec<Note>,
-}
-
-/// A note for other operators.
-#[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
-#[serde(default)]
-pub struct Note {
-    /// ID of the note.
-    pub id: u64,
-    /// When the note was written.
-    pub at: String,
-    /// Who wrote the note.
-    pub author: String,
-    /// What kind of subject the note is about.
-    pub about: NoteSubjectKind,
-    /// ID of the alert, or name of the host; empty for a note about the shift.
-    pub subject: String,
-    /// Text of the note.
-    pub text: String,
-}
-
-string_enum! {
-    /// What a note is about. A note about an incident is a decision with the action `comment`.
-    pub enum NoteSubjectKind {
-        Alert = "alert",
-        Host = "host",
-        Shift = "shift",
-    }
-}
-
-/// A new note.
-#[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
-#[serde(deny_unknown_fields)]
-pub struct NewNote {
-    /// What kind of subject the note is about.
-    pub about: NoteSubjectKind,
-    /// ID of the alert, or name of the host.
-    #[serde(default)]
-    pub subject: String,
-    /// Text of the note.
-    pub text: String,
 }
 
 /// The saved views of the user, and the views that other users share.

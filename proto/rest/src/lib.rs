@@ -63,8 +63,7 @@ pub use config::{
     StoredSecret,
 };
 pub use findings::{
-    Duplicates, Finding, FindingIncident, Findings, NewNote, NewView, Note, NoteSubjectKind, Notes,
-    StreamEvent, StreamStatus, View, Views,
+    Duplicates, Finding, FindingIncident, Findings, NewView, StreamEvent, StreamStatus, View, Views,
 };
 pub use incidents::decisions::{
     Decided, DecisionAction, NewDecision, NewSilenceProposal, SeenIncident, SilenceProposal,

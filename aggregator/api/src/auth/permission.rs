@@ -14,7 +14,7 @@ pub(crate) enum Permission {
     ManageOwnAccount,
     /// Create and expire silences.
     Silence,
-    /// Decide about incidents, and write notes.
+    /// Decide about incidents, and comment on them.
     Acknowledge,
     /// Search the journals of all agents.
     SearchActivity,

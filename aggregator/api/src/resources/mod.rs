@@ -7,7 +7,6 @@ pub(crate) mod components;
 pub(crate) mod fair_share;
 pub(crate) mod fleet_rules;
 pub(crate) mod incidents;
-pub(crate) mod notes;
 pub(crate) mod origin_silences;
 pub(crate) mod position;
 pub(crate) mod process_tree;

@@ -4,7 +4,7 @@ use tiercel_alert::{OriginKind, Priority};
 use tiercel_rest as rest;
 use tiercel_state::{
     AgentState, AlertOutcome, AuthorKind, Classification, FailureReason, IncidentStatus,
-    LoginMethod, NoteSubject, NotificationState, SenderKind, SilenceState,
+    LoginMethod, NotificationState, SenderKind, SilenceState,
 };
 use tiercel_tls::ClientRole;
 
@@ -51,14 +51,6 @@ pub(crate) fn classification(classification: Classification) -> rest::Classifica
         Classification::TruePositive => rest::Classification::TruePositive,
         Classification::Benign => rest::Classification::Benign,
         Classification::FalsePositive => rest::Classification::FalsePositive,
-    }
-}
-
-pub(crate) fn note_subject(subject: &NoteSubject) -> rest::NoteSubjectKind {
-    match subject {
-        NoteSubject::Alert(_) => rest::NoteSubjectKind::Alert,
-        NoteSubject::Host(_) => rest::NoteSubjectKind::Host,
-        NoteSubject::Shift => rest::NoteSubjectKind::Shift,
     }
 }
 

@@ -1143,7 +1143,7 @@ async fn alert_shows_who_was_notified() {
 }
 
 #[tokio::test]
-async fn notes_and_views_have_their_author() {
+async fn views_have_their_author() {
     let server = TestServer::with_alerts(0);
     let send = async |method: Method, path: &str, body: Value| {
         answer(
@@ -1155,37 +1155,6 @@ async fn notes_and_views_have_their_author() {
         .await
         .0
     };
-
-    // A note needs a text. Of the two valid notes, only the one about the host is listed for that
-    // host, with its author.
-    let note = json!({"about": "host", "subject": "web-1", "text": "will be replaced"});
-    assert_eq!(send(Method::POST, "/notes", note).await, StatusCode::OK);
-    assert_eq!(
-        send(
-            Method::POST,
-            "/notes",
-            json!({"about": "host", "text": " "})
-        )
-        .await,
-        StatusCode::BAD_REQUEST
-    );
-    assert_eq!(
-        send(
-            Method::POST,
-            "/notes",
-            json!({"about": "shift", "text": "quiet"})
-        )
-        .await,
-        StatusCode::OK
-    );
-    let (_, notes) = server.get("/api/v1/notes?about=host&subject=web-1").await;
-    assert_eq!(
-        (
-            &notes["notes"][0]["author"],
-            notes["notes"].as_array().unwrap().len()
-        ),
-        (&json!("admin"), 1)
-    );
 
     // A view is a saved address of a page of the web UI. It must not lead to another site, however
     // the address is disguised: browsers ignore a tab, and read `\` as `/`.
@@ -2613,7 +2582,7 @@ async fn user_with_a_scope_sees_no_other_alerts() {
     );
 
     // Routes that cannot be limited to a scope are forbidden.
-    for path in ["/notifications", "/agents", "/notes", "/audit"] {
+    for path in ["/notifications", "/agents", "/audit"] {
         assert_eq!(get(path).await.0, StatusCode::FORBIDDEN, "{path}");
     }
 

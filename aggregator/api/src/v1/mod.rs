@@ -15,7 +15,6 @@ pub(crate) mod explain;
 pub(crate) mod export;
 pub(crate) mod findings;
 pub(crate) mod incidents;
-pub(crate) mod notes;
 pub(crate) mod notifications;
 pub(crate) mod processes;
 pub(crate) mod queue;

@@ -1,4 +1,4 @@
-//! `GET /api/v1/stream`: new alerts, changed incidents and notes as server-sent events.
+//! `GET /api/v1/stream`: new alerts and changed incidents as server-sent events.
 //!
 //! There are no queues: each stream has a position in the log, and reads what follows it from the
 //! history and the replicated state. So a slow client needs no memory, and every member can
@@ -23,8 +23,8 @@ use tiercel_state::{AgentState, AlertOutcome, IncidentStatus};
 
 use crate::auth::Principal;
 use crate::resources::alerts::alert_json;
-use crate::resources::position::{Position, last_note};
-use crate::resources::{incidents, notes, search};
+use crate::resources::position::Position;
+use crate::resources::{incidents, search};
 use crate::server::endpoint::{Describe, Operation};
 use crate::server::extract::UrlQuery;
 use crate::server::query;
@@ -69,8 +69,8 @@ impl Describe for Result<Events, ApiError> {
     }
 }
 
-/// Sends events from `after`, or from now on. Parameters of a search select alerts; incidents and
-/// notes are always sent, except to users with a scope.
+/// Sends events from `after`, or from now on. Parameters of a search select alerts; incidents are
+/// always sent, except to users with a scope.
 pub(crate) async fn stream(
     State(api): State<Arc<Api>>,
     principal: Principal,
@@ -199,7 +199,7 @@ impl Reader {
             self.position.alerts = page.head.max(self.position.alerts);
         }
 
-        // Incidents, notes and the status are about all alerts, so users with a scope get none.
+        // Incidents and the status are about all alerts, so users with a scope get none.
         if !self.principal.access.scope.is_empty() {
             return Ok(batch);
         }
@@ -260,11 +260,10 @@ impl Reader {
         batch
     }
 
-    /// Adds changed incidents and new notes. Returns false if there were too many changes.
+    /// Adds changed incidents. Returns false if there were too many changes.
     fn add_changes(&mut self, batch: &mut Batch) -> bool {
         // `changed` becomes `None` if the state no longer knows all changes since the position.
         let mut changed = Some(Vec::new());
-        let mut notes = Vec::new();
         let position = &mut self.position;
 
         self.api.view.read(&mut |state| {
@@ -277,24 +276,11 @@ impl Reader {
                 });
                 position.incident_change = state.last_incident_change();
             }
-
-            // New notes are collected from the newest backwards, and are sent in reverse below.
-            notes.extend(
-                state
-                    .notes()
-                    .rev()
-                    .take_while(|(number, _)| *number > position.note)
-                    .map(notes::describe),
-            );
-            position.note = position.note.max(last_note(state));
         });
 
         let Some(changed) = changed else { return false };
         for incident in &changed {
             batch.add("incident", &incidents::describe(incident));
-        }
-        for note in notes.iter().rev() {
-            batch.add("note", note);
         }
         true
     }

@@ -45,13 +45,12 @@ use crate::suppress::inhibition::InhibitionSources;
 use crate::suppress::rate_limits::RateLimits;
 use crate::suppress::silences::Silences;
 use crate::triage::incidents::Incidents;
-use crate::triage::notes::Notes;
 use crate::triage::views::Views;
 use crate::{
     Admission, AgentChange, AgentToken, AgentUpdates, Applied, Archives, AuthorKind, Batch,
     BatchReply, Command, ConfigVersions, Counters, DIRECT_SPOOL, Effect, Incident, IncidentStatus,
-    Item, LinkKey, Note, Numbering, Policy, Reply, Revocations, RuleSets, Sender, Silence,
-    StoredAlert, UnixMillis, User, View,
+    Item, LinkKey, Numbering, Policy, Reply, Revocations, RuleSets, Sender, Silence, StoredAlert,
+    UnixMillis, User, View,
 };
 
 /// How often inactive entries are removed.
@@ -78,7 +77,6 @@ pub struct State {
 
     // What people see and decide.
     pub(crate) incidents: Incidents,
-    pub(super) notes: Notes,
     pub(super) views: Views,
 
     // Reasons not to notify.
@@ -312,11 +310,6 @@ impl State {
     /// Returns `None` if there were more changes than the state keeps.
     pub fn incidents_changed_after(&self, change: u64) -> Option<impl Iterator<Item = AlertId>> {
         self.incidents.changed_after(change)
-    }
-
-    /// Notes, the oldest first.
-    pub fn notes(&self) -> impl DoubleEndedIterator<Item = (u64, &Note)> {
-        self.notes.iter()
     }
 
     /// Saved views.

@@ -4,8 +4,8 @@ use tiercel_alert::Text;
 use tiercel_tls::Role;
 
 use crate::{
-    AccountChange, Author, Change, Effect, NewRevocation, Note, Revocation, Silence, State,
-    UserAction, UserActionError, View, rfc3339,
+    AccountChange, Author, Change, Effect, NewRevocation, Revocation, Silence, State, UserAction,
+    UserActionError, View, rfc3339,
 };
 
 /// For this long, `UserAction::RecordOnce` adds no second entry to the audit log for the same
@@ -15,7 +15,7 @@ const REPETITION_MS: u64 = 5 * 60_000;
 
 impl State {
     /// Applies an action and adds it to the audit log. `author` also becomes the author of the
-    /// silence, decision, note or view that the action creates.
+    /// silence, decision or view that the action creates.
     pub(super) fn apply_user_action(
         &mut self,
         author: Author,
@@ -41,15 +41,6 @@ impl State {
                 Some(change) => change,
                 None => return Ok(()),
             },
-            UserAction::AddNote(note) => {
-                let change = Change::new("add note", &note.subject, "", &note.text);
-                self.notes.add(Note {
-                    author: author.to_string().into(),
-                    at: now,
-                    ..note
-                });
-                change
-            }
             UserAction::SaveView(view) => {
                 let view = View {
                     owner: author.to_string().into(),

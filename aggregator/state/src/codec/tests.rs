@@ -423,7 +423,6 @@ fn types() -> String {
         IncidentEvent,
         tiercel_alert::OriginKind,
         Audience,
-        NoteSubject,
         Stage,
         BundleResult,
         BundleChange,

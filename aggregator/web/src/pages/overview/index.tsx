@@ -9,7 +9,6 @@ import { equals, withTerm } from "../../condition";
 import { count, plural, title, visible } from "../../format";
 import { href, link, param, sharedParams } from "../../url";
 import { Coverage } from "./coverage";
-import { HandoverNotes } from "./handover-notes";
 import { Queue } from "./queue";
 import { REFRESH_MS } from "./refresh";
 import "./overview.css";
@@ -26,7 +25,6 @@ export function OverviewPage() {
         </main>
         <aside class="side">
           <Coverage />
-          <HandoverNotes />
           <NoisiestRules facets={facets} />
         </aside>
       </div>
