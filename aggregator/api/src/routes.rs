@@ -21,7 +21,7 @@ use crate::server::{openapi, readiness};
 use crate::v1::{
     action_links, activity, agent_tokens, agents, alerts, audit, bundles, cluster, conditions,
     config, explain, export, findings, incidents, notifications, processes, queue, receivers,
-    revocations, rules, search, session, sso, status, stream, suspension, users, views,
+    revocations, rules, search, session, sso, status, stream, suspension, users,
 };
 use crate::{Api, ApiError, auth};
 
@@ -34,7 +34,6 @@ pub(crate) const V2: &str = "/api/v2";
 
 const GET: Method = Method::GET;
 const POST: Method = Method::POST;
-const PUT: Method = Method::PUT;
 const PATCH: Method = Method::PATCH;
 const DELETE: Method = Method::DELETE;
 
@@ -568,8 +567,8 @@ fn session() -> Vec<Endpoint> {
     ]
 }
 
-/// The endpoints for users, their tokens and their saved views. Users with a scope, who may see
-/// only some alerts, can use those marked with `obeying_scope`.
+/// The endpoints for users and their tokens. Users with a scope, who may see only some alerts,
+/// can use those marked with `obeying_scope`.
 fn users() -> Vec<Endpoint> {
     vec![
         route(GET, "/users", "List users", ManageUsers, users::list),
@@ -619,9 +618,6 @@ fn users() -> Vec<Endpoint> {
             users::remove_token,
         )
         .obeying_scope(),
-        route(GET, "/views", "List views", Read, views::list).obeying_scope(),
-        route(PUT, "/views/{name}", "Save view", Read, views::save).obeying_scope(),
-        route(DELETE, "/views/{name}", "Delete view", Read, views::remove).obeying_scope(),
     ]
 }
 

@@ -99,5 +99,4 @@ pub use triage::decision::{
     Classification, Decision, IncidentEvent, IncidentStatus, LogEntry, SeenIncident,
 };
 pub use triage::incident::{Contributor, Incident, IncidentRule, Place};
-pub use triage::views::View;
 pub use user_action::UserAction;

@@ -7,7 +7,7 @@ use uuid::Uuid;
 
 use super::{
     AccountChange, AgentTokenChange, BundleChange, Change, Decision, NewConfig, NewRevocation,
-    NotificationId, RuleSet, SeenIncident, Silence, UnixMillis, View,
+    NotificationId, RuleSet, SeenIncident, Silence, UnixMillis,
 };
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -27,13 +27,6 @@ pub enum UserAction {
         /// What the author says about the decision, for the log of each incident.
         note: Text,
     },
-    /// Removes a view of the author.
-    RemoveView {
-        /// Name of the view.
-        name: Text,
-    },
-    /// Saves a view, or replaces the one of the author with the same name.
-    SaveView(View),
     /// Resends dead letters.
     Resend {
         /// IDs of the notifications; those that are no dead letters are ignored.

@@ -35,7 +35,7 @@ pub(crate) enum UserCommand {
         /// Name of the user.
         name: String,
     },
-    /// Delete a user with all sessions, tokens and saved views.
+    /// Delete a user with all sessions and tokens.
     Delete {
         /// Name of the user.
         name: String,

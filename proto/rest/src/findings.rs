@@ -1,4 +1,4 @@
-//! Findings and saved views.
+//! Findings and the event stream.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -117,37 +117,4 @@ pub struct StreamStatus {
     pub failed_notifications: usize,
     /// Whether the cluster has a leader.
     pub has_leader: bool,
-}
-
-/// The saved views of the user, and the views that other users share.
-#[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
-#[serde(default)]
-pub struct Views {
-    /// The views, sorted by name.
-    pub views: Vec<View>,
-}
-
-/// A saved page of the web UI with its condition, time range and columns.
-#[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
-#[serde(default)]
-pub struct View {
-    /// Name of the view.
-    pub name: String,
-    /// Path and query of the page, such as `/alerts?q=...`.
-    pub url: String,
-    /// Whether all users see the view.
-    pub shared: bool,
-    /// Who saved the view.
-    pub owner: String,
-}
-
-/// Content of a saved view.
-#[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
-#[serde(deny_unknown_fields)]
-pub struct NewView {
-    /// Path and query of the page.
-    pub url: String,
-    /// Whether all users see the view.
-    #[serde(default)]
-    pub shared: bool,
 }

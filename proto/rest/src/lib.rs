@@ -62,9 +62,7 @@ pub use config::{
     Config, ConfigChange, ConfigQuery, ConfigVersion, ConfigVersions, NewConfig, NewSecret,
     StoredSecret,
 };
-pub use findings::{
-    Duplicates, Finding, FindingIncident, Findings, NewView, StreamEvent, StreamStatus, View, Views,
-};
+pub use findings::{Duplicates, Finding, FindingIncident, Findings, StreamEvent, StreamStatus};
 pub use incidents::decisions::{
     Decided, DecisionAction, NewDecision, NewSilenceProposal, SeenIncident, SilenceProposal,
 };

@@ -8,7 +8,7 @@ use tiercel_tls::ClientRole;
 pub(crate) enum Permission {
     /// The route needs no authentication, as for a login.
     Public,
-    /// Read alerts, agents, receivers, the cluster and the audit log, and save personal views.
+    /// Read alerts, agents, receivers, the cluster and the audit log.
     Read,
     /// Change one's own password, and create and revoke one's own tokens.
     ManageOwnAccount,

@@ -12,7 +12,7 @@ use crate::auth::Permission;
 
 /// Descriptions of path parameters. The key is the end of the path up to and including the
 /// parameter.
-const PATH_PARAMETERS: [(&str, &str); 15] = [
+const PATH_PARAMETERS: [(&str, &str); 13] = [
     ("/agent-tokens/{id}", "ID of the token."),
     ("/agents/{name}", "Name in the certificate of the agent."),
     (
@@ -29,7 +29,6 @@ const PATH_PARAMETERS: [(&str, &str); 15] = [
     ("/tokens/{user}", "Name of the user."),
     ("/tokens/{user}/{name}", "Name of the token."),
     ("/users/{name}", "Name of the user."),
-    ("/views/{name}", "Name of the view."),
 ];
 
 /// Returns the document for these routes.

@@ -1142,51 +1142,6 @@ async fn alert_shows_who_was_notified() {
     );
 }
 
-#[tokio::test]
-async fn views_have_their_author() {
-    let server = TestServer::with_alerts(0);
-    let send = async |method: Method, path: &str, body: Value| {
-        answer(
-            server
-                .admin()
-                .request(method, format!("{}/api/v1{path}", server.url))
-                .json(&body),
-        )
-        .await
-        .0
-    };
-
-    // A view is a saved address of a page of the web UI. It must not lead to another site, however
-    // the address is disguised: browsers ignore a tab, and read `\` as `/`.
-    for url in [
-        "//example.org",
-        "https://example.org",
-        "/\t/example.org",
-        "/\\example.org",
-    ] {
-        assert_eq!(
-            send(Method::PUT, "/views/mine", json!({"url": url})).await,
-            StatusCode::BAD_REQUEST,
-            "{url}"
-        );
-    }
-
-    // A valid view is listed with its owner.
-    assert_eq!(
-        send(Method::PUT, "/views/mine", json!({"url": "/alerts?q=x"})).await,
-        StatusCode::OK
-    );
-    let (_, views) = server.get("/api/v1/views").await;
-    assert_eq!(
-        views,
-        json!({"views": [{"name": "mine", "url": "/alerts?q=x", "shared": false, "owner": "admin"}]})
-    );
-    assert_eq!(
-        send(Method::DELETE, "/views/mine", json!({})).await,
-        StatusCode::OK
-    );
-}
-
 /// `/routes/test` predicts what would happen to an alert now, which is 10:33:54 in the fake
 /// cluster. The server has a single route, to the receiver `audit`. Every test alert is about the
 /// file `/etc/shadow`.
@@ -2439,15 +2394,8 @@ async fn next_user_with_a_name_inherits_nothing() {
     let server = TestServer::with_alerts(0);
     let (url, client) = (format!("{}/api/v1", server.url), server.anonymous());
 
-    // The first user saves a view, with a session and with a token. `add_user` returns the secrets
-    // of both, each with a label.
+    // `add_user` returns the secrets of a session and of a token, each with a label.
     let before = server.add_user(ClientRole::Viewer);
-    for (_, secret) in &before {
-        let save = client
-            .put(format!("{url}/views/mine"))
-            .json(&json!({"url": "/alerts", "shared": false}));
-        assert_eq!(answer(save.bearer_auth(secret)).await.0, StatusCode::OK);
-    }
 
     // The user begins a request for a new token, but holds back the body. The server's
     // `100 Continue` shows that it has authenticated the sender.
@@ -2488,20 +2436,11 @@ async fn next_user_with_a_name_inherits_nothing() {
         "{response}"
     );
 
-    // The old secrets no longer work, and the new user does not have the view.
+    // Only the new user's secrets work.
+    let show_session = |secret| answer(client.get(format!("{url}/session")).bearer_auth(secret));
     for ((_, old), (_, new)) in before.iter().zip(&after) {
-        assert_eq!(
-            answer(client.get(format!("{url}/views")).bearer_auth(old))
-                .await
-                .0,
-            StatusCode::UNAUTHORIZED
-        );
-        assert_eq!(
-            answer(client.get(format!("{url}/views")).bearer_auth(new))
-                .await
-                .1["views"],
-            json!([])
-        );
+        assert_eq!(show_session(old).await.0, StatusCode::UNAUTHORIZED);
+        assert_eq!(show_session(new).await.0, StatusCode::OK);
     }
 }
 

@@ -28,4 +28,3 @@ pub(crate) mod status;
 pub(crate) mod stream;
 pub(crate) mod suspension;
 pub(crate) mod users;
-pub(crate) mod views;

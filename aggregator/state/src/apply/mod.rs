@@ -45,12 +45,11 @@ use crate::suppress::inhibition::InhibitionSources;
 use crate::suppress::rate_limits::RateLimits;
 use crate::suppress::silences::Silences;
 use crate::triage::incidents::Incidents;
-use crate::triage::views::Views;
 use crate::{
     Admission, AgentChange, AgentToken, AgentUpdates, Applied, Archives, AuthorKind, Batch,
     BatchReply, Command, ConfigVersions, Counters, DIRECT_SPOOL, Effect, Incident, IncidentStatus,
     Item, LinkKey, Numbering, Policy, Reply, Revocations, RuleSets, Sender, Silence, StoredAlert,
-    UnixMillis, User, View,
+    UnixMillis, User,
 };
 
 /// How often inactive entries are removed.
@@ -77,7 +76,6 @@ pub struct State {
 
     // What people see and decide.
     pub(crate) incidents: Incidents,
-    pub(super) views: Views,
 
     // Reasons not to notify.
     pub(crate) silences: Silences,
@@ -310,11 +308,6 @@ impl State {
     /// Returns `None` if there were more changes than the state keeps.
     pub fn incidents_changed_after(&self, change: u64) -> Option<impl Iterator<Item = AlertId>> {
         self.incidents.changed_after(change)
-    }
-
-    /// Saved views.
-    pub fn views(&self) -> impl Iterator<Item = &View> {
-        self.views.iter()
     }
 
     /// The users, sorted by name.

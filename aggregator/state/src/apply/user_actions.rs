@@ -1,11 +1,10 @@
 //! Applies the actions of users.
 
-use tiercel_alert::Text;
 use tiercel_tls::Role;
 
 use crate::{
-    AccountChange, Author, Change, Effect, NewRevocation, Revocation, Silence, State, UserAction,
-    UserActionError, View, rfc3339,
+    Author, Change, Effect, NewRevocation, Revocation, Silence, State, UserAction, UserActionError,
+    rfc3339,
 };
 
 /// For this long, `UserAction::RecordOnce` adds no second entry to the audit log for the same
@@ -15,7 +14,7 @@ const REPETITION_MS: u64 = 5 * 60_000;
 
 impl State {
     /// Applies an action and adds it to the audit log. `author` also becomes the author of the
-    /// silence, decision or view that the action creates.
+    /// silence or decision that the action creates.
     pub(super) fn apply_user_action(
         &mut self,
         author: Author,
@@ -41,28 +40,6 @@ impl State {
                 Some(change) => change,
                 None => return Ok(()),
             },
-            UserAction::SaveView(view) => {
-                let view = View {
-                    owner: author.to_string().into(),
-                    ..view
-                };
-                let name = view.name.clone();
-                let url = view.url.clone();
-                let before = self.views.save(view)?;
-                Change::new(
-                    "save view",
-                    name,
-                    before.map_or_else(Text::default, |view| view.url),
-                    url,
-                )
-            }
-            UserAction::RemoveView { name } => {
-                let view = self
-                    .views
-                    .remove(author.to_string().into(), name)
-                    .ok_or(UserActionError::Unknown)?;
-                Change::new("remove view", view.name, view.url, "")
-            }
             UserAction::Resend { ids } => {
                 self.resend(&ids, effects)?;
                 let ids: Vec<String> = ids.iter().map(ToString::to_string).collect();
@@ -91,20 +68,10 @@ impl State {
             UserAction::StoreRules(rule_set) => {
                 return self.rule_sets.store(rule_set, &self.agents);
             }
-            UserAction::ChangeAccount(change) => {
-                let removed = if let AccountChange::RemoveUser { user } = &change {
-                    Some(user.clone())
-                } else {
-                    None
-                };
-                let Some(change) = self.accounts.apply(change, now)? else {
-                    return Ok(());
-                };
-                if let Some(user) = removed {
-                    self.views.remove_user(&user);
-                }
-                change
-            }
+            UserAction::ChangeAccount(change) => match self.accounts.apply(change, now)? {
+                Some(change) => change,
+                None => return Ok(()),
+            },
             UserAction::ChangeAgentToken(change) => self.agent_tokens.apply(change, now)?,
             UserAction::Revoke(revocation) => self.revoke_certificates(revocation, &author)?,
             UserAction::ConfirmTime { time } => {

@@ -1,4 +1,4 @@
-//! Tests of what the state records for people: the history of notifications, and saved views.
+//! Tests of what the state records for people: the history of notifications.
 
 use super::*;
 
@@ -44,63 +44,6 @@ fn notifications_about_an_alert_are_found_with_their_attempts() {
         about(400_000),
         ["4 to hook: []"],
         "the alert waits for the pending notification to mail"
-    );
-}
-
-#[test]
-fn views_belong_to_their_owner() {
-    let mut state = State::default();
-    let mut act = |name: &str, action| {
-        let author = Author::new(AuthorKind::Certificate, name);
-        let Reply::UserAction(result) = state
-            .apply(Command::UserAction {
-                at: UnixMillis(0),
-                author,
-                action,
-            })
-            .reply
-        else {
-            panic!("another reply")
-        };
-        result
-    };
-
-    // The view names "eve" as its owner, which the state must replace with the author.
-    let view = |name: String| {
-        UserAction::SaveView(View {
-            name: name.into(),
-            owner: "eve".into(),
-            url: "/".into(),
-            is_shared: true,
-        })
-    };
-
-    // The limit of 100 views applies to each owner separately.
-    for number in 0..100 {
-        assert_eq!(act("ada", view(number.to_string())), Ok(()));
-    }
-    assert_eq!(
-        act("ada", view("one more".to_owned())),
-        Err(UserActionError::TooMany)
-    );
-    assert_eq!(act("bob", view("7".to_owned())), Ok(()));
-
-    // Nobody can remove another user's view, even one with the same name as their own.
-    assert_eq!(
-        act("bob", UserAction::RemoveView { name: "8".into() }),
-        Err(UserActionError::Unknown)
-    );
-    assert_eq!(
-        act("ada", UserAction::RemoveView { name: "7".into() }),
-        Ok(())
-    );
-    assert_eq!(
-        state
-            .views()
-            .filter(|view| *view.name == *"7")
-            .map(|view| &*view.owner)
-            .collect::<Vec<_>>(),
-        ["bob"]
     );
 }
 

@@ -79,7 +79,6 @@ export type TokenAdded = Schemas["TokenAdded"];
 export type Tokens = Schemas["Tokens"];
 export type User = Schemas["User"];
 export type Users = Schemas["Users"];
-export type Views = Schemas["Views"];
 
 /** Silences have the format of Alertmanager, whose API is not part of the document. */
 export interface Silence {

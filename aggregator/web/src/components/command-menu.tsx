@@ -1,8 +1,8 @@
-/** The menu that `Ctrl K` opens. It finds pages, hosts, rules, saved views and commands by name. */
+/** The menu that `Ctrl K` opens. It finds pages, hosts, rules and commands by name. */
 import { signal } from "@preact/signals";
 import { useEffect, useLayoutEffect, useRef, useState } from "preact/hooks";
 import { useData } from "../api/data";
-import type { Facets, Views } from "../api/types";
+import type { Facets } from "../api/types";
 import { equals } from "../condition";
 import { toggleUtc, visible } from "../format";
 import { PAGES } from "../pages";
@@ -59,11 +59,11 @@ function Palette() {
     <dialog ref={dialog} class="command-menu" aria-label="Go to" onCancel={close}>
       <input
         role="combobox"
-        aria-label="Page, host, rule, saved view or command"
+        aria-label="Page, host, rule or command"
         aria-expanded="true"
         aria-controls="commands"
         aria-activedescendant={shown.length > 0 ? `command-${selected}` : undefined}
-        placeholder="Page, host, rule, saved view or command"
+        placeholder="Page, host, rule or command"
         value={text}
         onInput={(event) => {
           setText(event.currentTarget.value);
@@ -100,13 +100,11 @@ function goTo(kind: string, name: string, url: string): Command {
 }
 
 function useCommands(): Command[] {
-  const views = useData<Views>("/v1/views").value?.views ?? [];
   const facets =
     useData<Facets>("/v1/facets?field=hostname&field=rule&since=7days&top=100").value?.facets ?? [];
 
   return [
     ...PAGES.map(({ name, path }) => goTo("page", name, path)),
-    ...views.map(({ name, url }) => goTo("saved view", name, url)),
     ...facets.flatMap(({ field, values }) =>
       values.map(({ value }) =>
         goTo(`alerts of ${field}`, value, link("/alerts", { q: equals(field, value) })),

@@ -1,12 +1,10 @@
-/** Condition, time range and saved views above a list of alerts or incidents. */
+/** Condition and time range above a list of alerts or incidents. */
 import type { ComponentChildren } from "preact";
 import { useState } from "preact/hooks";
-import { change, query } from "../api/client";
-import { useData } from "../api/data";
-import type { Views } from "../api/types";
+import { query } from "../api/client";
 import { fromInputTime, toInputTime, weekdayTime, zoneName } from "../format";
 import { useKeys } from "../keys";
-import { defaultSince, href, param, setParams, timeRange, withParams } from "../url";
+import { defaultSince, param, setParams, timeRange } from "../url";
 import { ConditionField } from "./condition";
 import { Menu } from "./menu";
 
@@ -23,7 +21,6 @@ export function SearchBar({ hint, error, hasRange = true, children }: Props) {
       <ConditionField {...(hint ? { hint } : {})} {...(error ? { error } : {})} />
       {hasRange && <TimeRange />}
       {children}
-      <SavedViews />
     </div>
   );
 }
@@ -149,52 +146,6 @@ function TypedRange() {
         Apply
       </button>
     </form>
-  );
-}
-
-/**
- * A menu that lists the saved views, and saves the current URL, without its opened alert, as a new
- * one. Nothing is shown if the server does not offer saved views.
- */
-function SavedViews() {
-  const views = useData<Views>("/v1/views");
-  if (views.error?.status === 404) return null;
-
-  return (
-    <Menu label="Save view">
-      {views.value?.views.map((view) => (
-        <a
-          key={view.name}
-          href={href(view.url)}
-          title={view.shared ? `Shared by ${view.owner}` : "Private"}
-        >
-          {view.name}
-        </a>
-      ))}
-      <form
-        onSubmit={(event) => {
-          event.preventDefault();
-          const form = event.currentTarget;
-          const data = new FormData(form);
-          const path = `/v1/views/${encodeURIComponent(String(data.get("name")))}`;
-          change("save view", "PUT", path, {
-            url: withParams({ open: null }),
-            shared: data.has("shared"),
-          }).then((saved) => saved && form.reset());
-        }}
-      >
-        <label class="field">
-          <span>Name of the current view</span>
-          <input name="name" required maxLength={64} />
-        </label>
-        <label class="field">
-          <input type="checkbox" name="shared" /> Share with everybody
-        </label>
-        <button type="submit" class="main">
-          Save
-        </button>
-      </form>
-    </Menu>
   );
 }
 

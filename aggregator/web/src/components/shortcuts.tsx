@@ -6,7 +6,7 @@ export const areShortcutsShown = signal(false);
 
 const SHORTCUTS: [string, string][] = [
   ["/", "Condition field"],
-  ["Ctrl K", "Go to a page, host, rule or saved view"],
+  ["Ctrl K", "Go to a page, host or rule"],
   [
     "G, then O I A S G R U C",
     "Overview, Incidents, Alerts, Silences, Agents, Receivers, Rules, Cluster",

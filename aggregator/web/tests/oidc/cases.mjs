@@ -81,7 +81,7 @@ async function groups() {
 async function sameName() {
   const lead = person("1", "kim", "leads");
   const first = await logIn(lead);
-  await first.call("PUT", "/views/mine", { url: "/alerts", shared: false });
+  await first.call("POST", "/tokens", { name: "mine" });
   const second = await logIn(person("2", "kim", "staff"));
   const tooHigh = await second.call("POST", "/tokens", { name: "t", role: "admin" });
   const own = await second.call("POST", "/tokens", { name: "own" });
@@ -95,7 +95,9 @@ async function sameName() {
     "admin",
     "the session of the first one continues",
   );
-  assert.deepEqual((await second.call("GET", "/views")).views, []);
+  const findMine = async (user) =>
+    (await user.call("GET", "/tokens")).tokens.find(({ name }) => name === "mine");
+  assert.equal(await findMine(second), undefined);
 
   const { users } = await first.call("GET", "/users");
   const subjects = users
@@ -110,7 +112,7 @@ async function sameName() {
 
   const renamed = await logIn(person("1", "Kim Novák", "leads"));
   assert.deepEqual([renamed.name, renamed.display_name], [first.name, "Kim Novák"]);
-  assert.equal((await renamed.call("GET", "/views")).views.length, 1);
+  assert.equal((await findMine(renamed)).user, renamed.name);
 
   await logIn(person("2", "kim", "leads"));
   assert.equal(

@@ -70,7 +70,7 @@ function UserActions({ user, showLink }: UserProps) {
         type="button"
         class="link"
         onClick={() =>
-          confirm(`Remove user ${user.name} with all tokens and views?`) &&
+          confirm(`Remove user ${user.name} with all tokens?`) &&
           change("remove the user", "DELETE", userPath(user.name))
         }
       >
