@@ -5,8 +5,8 @@ use tiercel_cli::Generate;
 
 use crate::client::{Client, Connection};
 use crate::commands::{
-    activity, agents, alerts, cluster, config, findings, incidents, login, notifications,
-    receivers, response, revocations, routes, rules, silences, users,
+    activity, agents, alerts, cluster, config, dead_letters, findings, incidents, login,
+    notifications, receivers, response, revocations, routes, rules, silences, users,
 };
 use crate::output::{Format, Output};
 
@@ -68,7 +68,7 @@ enum Command {
     /// Show and change the members of the cluster; back up its state.
     #[command(subcommand, alias = "clusters")]
     Cluster(cluster::ClusterCommand),
-    /// Add, list and test receivers, and retry their notifications.
+    /// Add, remove, list and test receivers.
     #[command(subcommand, alias = "receivers")]
     Receiver(receivers::ReceiverCommand),
     /// Revoke client certificates.
@@ -91,7 +91,10 @@ enum Command {
     /// List routes, and test the routing of an alert.
     #[command(subcommand, alias = "routes")]
     Route(routes::RouteCommand),
-    /// List pending and failed notifications; resend failed ones.
+    /// List, resend and discard what could not be delivered to a receiver.
+    #[command(subcommand, alias = "dead-letter")]
+    DeadLetters(dead_letters::DeadLettersCommand),
+    /// List pending notifications.
     #[command(subcommand, alias = "notification")]
     Notifications(notifications::NotificationsCommand),
     /// Show and change the configuration that all aggregators share, and import that of other
@@ -135,6 +138,7 @@ impl Cli {
             Command::Findings(command) => findings::run(&client()?, command, output).await,
             Command::Incidents(command) => incidents::run(&client()?, command, output).await,
             Command::Route(command) => routes::run(&client()?, command, output).await,
+            Command::DeadLetters(command) => dead_letters::run(&client()?, command, output).await,
             Command::Notifications(command) => {
                 notifications::run(&client()?, command, output).await
             }
@@ -192,6 +196,15 @@ mod tests {
         assert!(!parses(resolve));
         assert!(parses(&format!("{resolve} --silence 30days")));
         assert!(parses(&format!("{resolve} --silence forever")));
+    }
+
+    #[test]
+    fn dead_letters_need_an_explicit_selection() {
+        assert!(!parses("dead-letters discard"));
+        assert!(!parses("dead-letters discard 7 --all"));
+        assert!(parses("dead-letters discard --all"));
+        assert!(parses("dead-letters resend --reason restored"));
+        assert!(parses("dead-letters resend a-1-1-7 --receiver logs"));
     }
 
     #[test]

@@ -150,8 +150,8 @@ restore() {
   run "old/tiercel-aggregator restore last.backup --config aggregator-2/aggregator.yaml"
   start aggregator-2 "old/tiercel-aggregator run --config aggregator-2/aggregator.yaml"
   run "tiercelctl cluster wait"
-  note "Notifications pending in the backup may have been delivered since. They are held until an operator decides."
-  run "tiercelctl notifications held send"
+  note "Notifications pending in the backup may have been delivered since. They are now dead letters."
+  run "tiercelctl dead-letters resend --reason restored"
   join 3
   join 4
   run "tiercelctl cluster doctor || true"

@@ -307,7 +307,7 @@ fn fault_of_each_component_is_shown_until_its_repair() {
             follower,
             "receiver/notify-400",
             "degraded",
-            "notifications resend",
+            "dead-letters resend",
         )
     };
     wait_for_success("a notification to be given up", LIMIT, degraded).unwrap();
@@ -319,7 +319,7 @@ fn fault_of_each_component_is_shown_until_its_repair() {
             follower,
             "receiver/archive-400",
             "degraded",
-            "receiver resend archive-400",
+            "dead-letters resend --receiver archive-400",
         )
     };
     wait_for_success("an alert to be given up", LIMIT, degraded).unwrap();
@@ -357,8 +357,8 @@ fn fault_of_each_component_is_shown_until_its_repair() {
     let resend = || {
         cluster.post(
             follower,
-            "/api/v1/receivers/archive-400/resend",
-            &json!({"alerts": [poison]}),
+            "/api/v1/dead-letters/resend",
+            &json!({"receiver": "archive-400", "ids": [poison]}),
         )
     };
     assert!(format!("{:#}", resend().unwrap_err()).contains("did not accept"));
@@ -501,8 +501,8 @@ fn object_is_written_when_it_is_full_or_its_interval_has_passed() {
     let error = cluster
         .post(
             0,
-            "/api/v1/receivers/bucket/resend",
-            &json!({"alerts": [excluded]}),
+            "/api/v1/dead-letters/resend",
+            &json!({"receiver": "bucket", "ids": [excluded]}),
         )
         .unwrap_err();
     assert!(

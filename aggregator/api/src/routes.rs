@@ -20,8 +20,8 @@ use crate::server::extract::Json;
 use crate::server::{openapi, readiness};
 use crate::v1::{
     action_links, activity, agent_tokens, agents, alerts, audit, bundles, cluster, conditions,
-    config, explain, export, findings, incidents, notifications, processes, queue, receivers,
-    revocations, rules, search, session, sso, status, stream, suspension, users,
+    config, dead_letters, explain, export, findings, incidents, notifications, processes, queue,
+    receivers, revocations, rules, search, session, sso, status, stream, suspension, users,
 };
 use crate::{Api, ApiError, auth};
 
@@ -212,23 +212,30 @@ fn notifications() -> Vec<Endpoint> {
         route(
             GET,
             "/notifications",
-            "List notifications",
+            "List pending notifications",
             Read,
             notifications::list,
         ),
         route(
-            POST,
-            "/notifications/held",
-            "Decide on held notifications",
-            ManageNotifications,
-            cluster::decide_held,
+            GET,
+            "/dead-letters",
+            "List dead letters",
+            Read,
+            dead_letters::list,
         ),
         route(
             POST,
-            "/notifications/resend",
-            "Resend notifications",
+            "/dead-letters/resend",
+            "Resend dead letters",
             ManageNotifications,
-            notifications::resend,
+            dead_letters::resend,
+        ),
+        route(
+            POST,
+            "/dead-letters/discard",
+            "Discard dead letters",
+            ManageNotifications,
+            dead_letters::discard,
         ),
         route(GET, "/receivers", "List receivers", Read, receivers::list),
         route(
@@ -237,20 +244,6 @@ fn notifications() -> Vec<Endpoint> {
             "Report PagerDuty incident",
             Public,
             pagerduty::report,
-        ),
-        route(
-            POST,
-            "/receivers/{name}/resend",
-            "Resend alerts to archive",
-            ManageNotifications,
-            receivers::resend,
-        ),
-        route(
-            POST,
-            "/receivers/{name}/retry",
-            "Retry receiver",
-            ManageNotifications,
-            receivers::retry,
         ),
         route(
             POST,

@@ -5,7 +5,6 @@ mod setup;
 
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
-use std::str::FromStr as _;
 
 use clap::{Args, CommandFactory as _, Parser, Subcommand};
 use tiercel_aggregator::app;
@@ -16,7 +15,6 @@ use tiercel_cli::logging::{self, LogFormat};
 use tiercel_history::{Contents, History};
 use tiercel_proto::error::Chain;
 use tiercel_raft::{Failure, Losses, NodeId, wall_clock};
-use tiercel_state::PendingPolicy;
 
 const EXAMPLES: &str = "\
 Examples:
@@ -100,10 +98,6 @@ struct RestoreArguments {
     config: ConfigArguments,
     /// File written by `tiercelctl cluster backup` or a scheduled backup
     backup: PathBuf,
-    /// What to do with notifications that were pending in the backup. They may have been delivered
-    /// since. `hold` keeps them until `tiercelctl notifications held send` or `discard`
-    #[arg(long, default_value = "hold", value_parser = PendingPolicy::from_str, value_name = "hold|send|discard")]
-    pending: PendingPolicy,
 }
 
 #[derive(Debug, Args)]
@@ -184,19 +178,16 @@ fn join(arguments: &JoinArguments) -> anyhow::Result<()> {
 /// pending in the backup, and how many alerts the restored history has.
 fn restore(arguments: &RestoreArguments) -> anyhow::Result<()> {
     let config = Config::load(&arguments.config.config)?;
-    let pending = arguments.pending;
-    let (summary, history) = recovery::restore(&config, &arguments.backup, pending)?;
+    let (summary, history) = recovery::restore(&config, &arguments.backup)?;
     println!("{}", recovery::describe(&summary));
 
-    let hint = match pending {
-        PendingPolicy::Hold => "; decide with `tiercelctl notifications held send` or `discard`",
-        PendingPolicy::Send | PendingPolicy::Discard => "",
-    };
-    println!(
-        "notifications pending in the backup: {} ({}{hint})",
-        summary.pending,
-        pending.name()
-    );
+    println!("notifications pending in the backup: {}", summary.pending);
+    if summary.pending > 0 {
+        println!(
+            "they are now dead letters; once the cluster runs, send them with \
+             `tiercelctl dead-letters resend --reason restored`, or `discard` them"
+        );
+    }
 
     match history {
         Some(Contents {

@@ -12,14 +12,13 @@ use tiercel_aggregator::backups::history_of;
 use tiercel_aggregator_config::Config;
 use tiercel_history::{Contents, History};
 use tiercel_raft::{Losses, Member, NodeId, RestoreOptions, RestoreSummary};
-use tiercel_state::{Author, AuthorKind, PendingPolicy};
+use tiercel_state::{Author, AuthorKind};
 
 /// Creates a new cluster from a backup in the configured data directory. If there is a copy of the
 /// history beside the backup file, it is restored too, and its contents are returned.
 pub(super) fn restore(
     config: &Config,
     backup: &Path,
-    pending: PendingPolicy,
 ) -> anyhow::Result<(RestoreSummary, Option<Contents>)> {
     std::fs::create_dir_all(&config.data_dir)
         .with_context(|| format!("failed to create {}", config.data_dir.display()))?;
@@ -29,7 +28,7 @@ pub(super) fn restore(
         sets_clock_back: true,
         ..options(config, config.node_id.unwrap_or(FIRST_NODE))?
     };
-    let summary = tiercel_raft::restore(&options, backup, pending).context("failed to restore")?;
+    let summary = tiercel_raft::restore(&options, backup).context("failed to restore")?;
 
     let history = Some(history_of(backup))
         .filter(|directory| directory.is_dir())

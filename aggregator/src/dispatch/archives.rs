@@ -373,8 +373,8 @@ impl<M: Members> ArchiveWorker<M> {
         for RejectedAlert { alert_id, reason } in given_up {
             error!(receiver, alert = alert_id, reason, "archive rejected alert");
             self.rejected_at = Some(Instant::now());
-            let command = format!("tiercelctl receiver resend {receiver}");
-            let reason = format!("set aside an alert, which `{command}` sends again: {reason}");
+            let command = format!("tiercelctl dead-letters resend --receiver {receiver}");
+            let reason = format!("dead-lettered an alert, which `{command}` sends again: {reason}");
             self.cluster
                 .components()
                 .warn(&self.component, &reason, LOSS_SHOWN);

@@ -349,7 +349,7 @@ impl ReceiverWorker {
 
         warn!(receiver, %id, attempt, %error, "notification failed: {why}");
         self.rejections.given_up(id);
-        let command = format!("tiercelctl notifications resend --receiver {receiver}");
+        let command = format!("tiercelctl dead-letters resend --receiver {receiver}");
         components.set(
             &component,
             State::Failed,

@@ -5,7 +5,7 @@ mod alerts;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, SystemTime};
 
 use tiercel_health::{Component, LOSS_SHOWN, State};
 use tiercel_history::History;
@@ -213,28 +213,25 @@ impl Monitor {
     }
 
     /// Warns about receivers with recent dead letters, so that a later success does not hide the
-    /// lost notifications. The warning ends when the dead letters are resent.
+    /// lost notifications. The warning ends when the dead letters are resent or discarded.
     fn warn_of_dead_letters(&self) {
         if self.cluster.leads().is_err() {
             return;
         }
 
-        let now = self.cluster.now();
+        let since = (SystemTime::from(self.cluster.now()) - LOSS_SHOWN).into();
         let receivers = &self.parser.config().get().receivers;
-        let recent: BTreeSet<_> = self.cluster.read(|state| {
-            let recent = state
-                .dead_letter_times()
-                .filter(|(_, at)| at.plus(LOSS_SHOWN) > now);
-            recent.map(|(receiver, _)| receiver.clone()).collect()
-        });
+        let recent: BTreeSet<_> = self
+            .cluster
+            .read(|state| state.receivers_with_dead_letters(since).cloned().collect());
 
         // Each round renews the warning, so it ends five rounds after the dead letters are gone.
         for receiver in recent
             .iter()
             .filter(|receiver| receivers.get(receiver).is_some())
         {
-            let command = format!("tiercelctl notifications resend --receiver {receiver}");
-            let reason = format!("gave up notifications, which `{command}` sends again");
+            let command = format!("tiercelctl dead-letters resend --receiver {receiver}");
+            let reason = format!("has dead letters, which `{command}` sends again");
             self.cluster.components().warn(
                 &Component::name_of_receiver(receiver),
                 &reason,

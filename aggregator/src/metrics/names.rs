@@ -157,7 +157,7 @@ pub(super) const INHIBITION_SOURCES_DROPPED: Family = counter(
 );
 pub(super) const DEAD_LETTERS: Family = gauge(
     "tiercel_aggregator_dead_letters",
-    "Failed notifications that can be resent (replicated).",
+    "Undeliverable notifications and archive alerts that can be resent (replicated).",
 );
 pub(super) const MESSAGES_EVICTED: Family = counter(
     "tiercel_aggregator_messages_evicted_total",

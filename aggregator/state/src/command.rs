@@ -63,7 +63,7 @@ pub enum Command {
         /// The new time.
         at: UnixMillis,
     },
-    /// Changes the members of the cluster or its format, or decides about held notifications.
+    /// Changes the members of the cluster or its format.
     ChangeMembership {
         /// Time of the command.
         at: UnixMillis,

@@ -88,7 +88,7 @@ pub use notification::{
     Content, Finding, FindingGroup, FindingSpread, HostAlerts, IncidentThread, LinkKey,
     Notification, NotificationEvent, NotificationId, RateLimitSummary,
 };
-pub use policy::{PendingPolicy, PendingPolicyError, Policy};
+pub use policy::Policy;
 pub use routing::route::{GroupBy, InhibitRule, Route, RouteResult, Targets};
 pub use routing::time_interval::{Period, TimeInterval};
 pub use spools::{DIRECT_SPOOL, is_reserved, member_spool};

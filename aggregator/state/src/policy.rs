@@ -1,7 +1,5 @@
 //! Settings that commands contain, so that all members decide alike.
 
-use std::str::FromStr;
-
 use serde::{Deserialize, Serialize};
 
 /// Limits that decide which alerts trigger a notification.
@@ -24,42 +22,4 @@ pub(super) const OTHER_RULES: &str = "other rules";
 /// Whether a rate-limit summary for the rule `summarised` can count alerts of `rule`.
 pub(super) fn summarises(summarised: &str, rule: &str) -> bool {
     summarised == rule || summarised == OTHER_RULES
-}
-
-/// What to do with notifications that were pending in a backup. Most of them have been delivered
-/// since.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, strum::IntoStaticStr)]
-#[strum(serialize_all = "snake_case")]
-pub enum PendingPolicy {
-    /// Keep them until an operator decides.
-    Hold,
-    /// Send them, marked as possible duplicates.
-    Send,
-    /// Discard them.
-    Discard,
-}
-
-/// The text names no policy.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error("expected hold, send or discard")]
-pub struct PendingPolicyError;
-
-impl PendingPolicy {
-    /// Name on the command line.
-    pub fn name(self) -> &'static str {
-        self.into()
-    }
-}
-
-impl FromStr for PendingPolicy {
-    type Err = PendingPolicyError;
-
-    fn from_str(text: &str) -> Result<Self, PendingPolicyError> {
-        match text {
-            "hold" => Ok(Self::Hold),
-            "send" => Ok(Self::Send),
-            "discard" => Ok(Self::Discard),
-            _ => Err(PendingPolicyError),
-        }
-    }
 }

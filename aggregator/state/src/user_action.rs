@@ -32,6 +32,12 @@ pub enum UserAction {
         /// IDs of the notifications; those that are no dead letters are ignored.
         ids: Vec<NotificationId>,
     },
+    /// Discards one receiver's dead letters. Unknown IDs are ignored.
+    Discard {
+        receiver: Text,
+        notifications: Vec<NotificationId>,
+        alerts: Vec<AlertId>,
+    },
     /// Sends the pending notifications of a receiver now, not at the time of their next attempt.
     RetryNow {
         receiver: Text,

@@ -21,7 +21,7 @@ use tiercel_raft::{
     Cluster, ClusterConfig, Leadership, Losses, Member, NodeId, Operation, RestoreError,
     RestoreOptions, RestoreSummary, SnapshotTriggers,
 };
-use tiercel_state::{AlertSink, Author, AuthorKind, PendingPolicy, Policy, Record, Route, State};
+use tiercel_state::{AlertSink, Author, AuthorKind, Policy, Record, Route, State};
 use tiercel_tls::{ClientRole, Credentials, Role, TlsFiles};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
@@ -418,7 +418,7 @@ impl Bench {
     }
 
     /// Deletes the data of all nodes, and creates a cluster of one node from a backup.
-    pub(crate) async fn restore(&mut self, node: NodeId, backup: &[u8], pending: PendingPolicy) {
+    pub(crate) async fn restore(&mut self, node: NodeId, backup: &[u8]) {
         for id in self.ids() {
             if self.data(id).exists() {
                 self.wipe(id).await;
@@ -437,7 +437,7 @@ impl Bench {
             author: ada(),
             sets_clock_back: false,
         };
-        tiercel_raft::restore(&options, &file, pending).unwrap();
+        tiercel_raft::restore(&options, &file).unwrap();
     }
 
     /// Creates a new cluster from the data of one stopped node.

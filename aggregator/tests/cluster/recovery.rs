@@ -4,10 +4,10 @@
 use std::time::Duration;
 
 use tiercel_raft::{Failure, Operation};
-use tiercel_state::{PendingPolicy, State};
+use tiercel_state::{NotificationId, State, UserAction};
 
 use crate::agent::{Agent, Answer};
-use crate::bench::{Bench, run, wait_until};
+use crate::bench::{Bench, ada, run, wait_until};
 use crate::receiver::Receiver;
 
 /// A cluster goes through its whole life cycle, and must keep the four alerts that agents send
@@ -59,21 +59,23 @@ fn cluster_grows_shrinks_is_destroyed_and_restored_and_changes_its_certificates(
         );
 
         // Stop all members, and restore a backup as a new cluster of one. It has the three alerts.
-        // Their three notifications were never delivered, and are now held until an operator
-        // decides about them.
+        // Their three notifications were never delivered, and are now dead letters.
         bench.node(fourth).cluster.catch_up().await.unwrap();
         let backup = bench.node(fourth).cluster.backup().await.unwrap();
         let old_cluster = bench.node(fourth).cluster.status().cluster_id;
         for id in [2, 3, fourth] {
             bench.stop(id).await;
         }
-        bench.restore(fourth, &backup, PendingPolicy::Hold).await;
+        bench.restore(fourth, &backup).await;
         bench.start(fourth).await;
         bench.leader().await;
         let restored = &bench.node(fourth).cluster;
         assert_ne!(restored.status().cluster_id, old_cluster, "another cluster");
         assert_eq!(
-            (restored.counters().accepted, restored.read(State::held_len)),
+            (
+                restored.counters().accepted,
+                restored.read(State::dead_letters_len)
+            ),
             (3, 3)
         );
 
@@ -123,8 +125,8 @@ fn cluster_grows_shrinks_is_destroyed_and_restored_and_changes_its_certificates(
     });
 }
 
-/// A notification that was pending in a backup may have been delivered since. So a restore with
-/// `Hold` keeps it back, and marks it as a possible duplicate once it is released.
+/// A notification that was pending in a backup may have been delivered since. So a restore
+/// dead-letters it, and marks it as a possible duplicate once it is resent.
 #[test]
 fn what_was_owed_when_the_backup_was_made_is_not_sent_until_somebody_says_so() {
     run(async {
@@ -137,27 +139,24 @@ fn what_was_owed_when_the_backup_was_made_is_not_sent_until_somebody_says_so() {
         assert_eq!(agent.send(1, &["old"]).await, Answer::Ack(1));
         let backup = bench.node(1).cluster.backup().await.unwrap();
         bench.stop(1).await;
-        bench.restore(1, &backup, PendingPolicy::Hold).await;
+        bench.restore(1, &backup).await;
 
         // The restored cluster has a receiver that accepts everything. It sends the notification
-        // about `new`, but holds the old one.
+        // about `new`, but not the old one.
         let receiver = Receiver::new([]);
         bench.start_with(1, receiver.receivers()).await;
         bench.leader().await;
         let mut agent = Agent::connect(&bench, 1, "web-2").await.unwrap();
         assert_eq!(agent.send(1, &["new"]).await, Answer::Ack(1));
         wait_until("the new one", || receiver.seen().first().cloned()).await;
-        assert_eq!(bench.node(1).cluster.read(State::held_len), 1);
+        assert_eq!(bench.node(1).cluster.read(State::dead_letters_len), 1);
 
-        // An operator releases the held notification.
-        bench
-            .operate(
-                1,
-                Operation::DecideHeld {
-                    policy: PendingPolicy::Send,
-                },
-            )
-            .await;
+        // An operator resends the dead letter.
+        let resend = UserAction::Resend {
+            ids: vec![NotificationId(1)],
+        };
+        let applied = bench.node(1).cluster.apply_user_action(ada(), resend).await;
+        applied.unwrap().unwrap();
         wait_until("the old one", || receiver.seen().get(1).cloned()).await;
         let marks: Vec<_> = receiver
             .seen()

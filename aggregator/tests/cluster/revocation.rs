@@ -3,7 +3,7 @@
 use tiercel_certs::SigningRequest;
 use tiercel_proto::v1::RenewCertificateRequest;
 use tiercel_proto::v1::ingest_client::IngestClient;
-use tiercel_state::{NewRevocation, PendingPolicy, UserAction};
+use tiercel_state::{NewRevocation, UserAction};
 use tiercel_tls::{ClientTls, Role};
 use tonic::Code;
 
@@ -74,7 +74,7 @@ fn revoked_agent_is_refused_by_a_member_that_was_away_and_after_a_restore() {
         bench.stop(away).await;
 
         // A cluster that is restored from the backup refuses this agent, but no other.
-        bench.restore(leader, &backup, PendingPolicy::Send).await;
+        bench.restore(leader, &backup).await;
         bench.start(leader).await;
         bench.leader().await;
         let refused = Agent::connect(&bench, leader, "stolen").await.err();

@@ -5,6 +5,7 @@ pub(crate) mod agents;
 pub(crate) mod alerts;
 pub(crate) mod cluster;
 pub(crate) mod config;
+pub(crate) mod dead_letters;
 pub(crate) mod findings;
 pub(crate) mod incidents;
 pub(crate) mod login;

@@ -8,7 +8,7 @@ general:
   templatedfields: template http_input.templated_fields
   bracketreplacer: http_input.bracket_replacer
   outputfieldformat: "- change `title` and `text` of the receivers"
-  debug: {"false": "", else: "- see `tiercelctl notifications list` for failed notifications"}
+  debug: {"false": "", else: "- see `tiercelctl dead-letters list` for failed notifications"}
   prometheus.extralabels: "- the labels of the metrics are fixed"
   listenaddress: listen.address
   listenport: listen.port

@@ -236,5 +236,5 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: Notifications failed permanently ({{ $labels.reason }}).
-          action: Run `tiercelctl notifications list --failed`, fix the receiver, and resend them with `tiercelctl notifications resend`.
+          action: Run `tiercelctl dead-letters list`, fix the receiver, and resend them with `tiercelctl dead-letters resend --all`.
           runbook_url: docs/reference/alerts.md#tiercelnotificationsfailed

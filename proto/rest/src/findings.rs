@@ -113,8 +113,8 @@ pub struct StreamStatus {
     pub open_incidents: usize,
     /// Number of offline agents.
     pub offline_agents: usize,
-    /// Number of failed notifications that can be resent.
-    pub failed_notifications: usize,
+    /// Number of dead letters.
+    pub dead_letters: usize,
     /// Whether the cluster has a leader.
     pub has_leader: bool,
 }

@@ -73,9 +73,9 @@ pub use incidents::{
     RelatedIncident, Relation, TimelineEntry,
 };
 pub use notifications::{
-    AlertNotification, AlertNotifications, Attempt, FailureReason, HeldDecision, HeldPolicy,
-    LocalAttempts, Notification, NotificationState, Notifications, Receiver, ReceiverMode,
-    ReceiverTest, Receivers, Resend, ResendAlerts, Resent, Route, Routes, Step, StepKind,
+    AlertNotification, AlertNotifications, Attempt, DeadLetter, DeadLetterSelection, DeadLetters,
+    Discarded, FailureReason, LocalAttempts, Notification, NotificationState, Notifications,
+    Receiver, ReceiverMode, ReceiverTest, Receivers, Resent, Route, Routes, Step, StepKind,
 };
 pub use processes::{Process, ProcessAlert, ProcessTree};
 pub use response::{

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use crate::status::Component;
 use crate::string_enum::string_enum;
 
-/// Pending and failed notifications.
+/// Pending notifications.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct Notifications {
@@ -28,8 +28,6 @@ pub struct Notification {
     pub about: String,
     /// Progress of the notification: `pending`, `sending` or `failed`.
     pub state: NotificationState,
-    /// Why the notification has failed.
-    pub reason: Option<FailureReason>,
     /// When the notification was created.
     pub created_at: String,
     /// Time of the failure, or earliest time of the next attempt.
@@ -51,7 +49,7 @@ string_enum! {
 }
 
 string_enum! {
-    /// Why a notification has failed.
+    /// Why something became a dead letter.
     pub enum FailureReason {
         Rejected = "rejected",
         Expired = "expired",
@@ -130,39 +128,61 @@ pub struct Attempt {
     pub error: Option<String>,
 }
 
-/// Selects the failed notifications to send again: by ID, by receiver, or all.
+/// A list of dead letters.
+#[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct DeadLetters {
+    /// The first 1,000 dead letters, sorted by receiver and then by age.
+    pub dead_letters: Vec<DeadLetter>,
+    /// Number of dead letters that match the query.
+    pub total: usize,
+}
+
+/// A notification or an archive alert that is no longer retried automatically.
+#[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct DeadLetter {
+    /// The notification ID or, for an archive, the alert ID.
+    pub id: String,
+    /// The receiver's name.
+    pub receiver: String,
+    /// Why delivery stopped.
+    pub reason: FailureReason,
+    /// The notification with its last error; its `at` is the time of the failure. Absent for an
+    /// archive.
+    pub notification: Option<Notification>,
+}
+
+/// Selects the dead letters that match all of the given fields. At least one field is required.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
-pub struct Resend {
-    /// IDs of the notifications.
-    pub ids: Vec<u64>,
-    /// Select all failed notifications.
-    pub all: bool,
-    /// Select all failed notifications of this receiver.
+pub struct DeadLetterSelection {
+    /// Dead letter IDs. If `receiver` is an archive, any alert in the history can be resent.
+    #[schemars(length(max = 1000))]
+    pub ids: Vec<String>,
+    /// A receiver's name.
     pub receiver: Option<String>,
+    /// Why delivery stopped.
+    pub reason: Option<FailureReason>,
+    /// Confirms that an otherwise empty selection means all dead letters.
+    pub all: bool,
 }
 
-/// Response to [`Resend`], and to the request to retry pending notifications now.
+/// The result of resending dead letters.
 #[derive(Debug, Clone, Copy, Default, Serialize, Deserialize, JsonSchema)]
 pub struct Resent {
-    /// Number of notifications.
+    /// Number of notifications queued again, plus alerts that archives accepted.
     pub resent: usize,
+    /// Number of pending notifications that skip their retry delay. This happens only if the
+    /// selection has neither `ids` nor `reason`.
+    pub retried: u64,
 }
 
-/// Decides about the notifications that are held after a restore from a backup.
-#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
-#[serde(deny_unknown_fields)]
-pub struct HeldPolicy {
-    /// Whether to send or to discard the held notifications.
-    pub policy: HeldDecision,
-}
-
-string_enum! {
-    /// What to do with the notifications that are held since a restore.
-    pub enum HeldDecision {
-        Send = "send",
-        Discard = "discard",
-    }
+/// The result of discarding dead letters.
+#[derive(Debug, Clone, Copy, Default, Serialize, Deserialize, JsonSchema)]
+pub struct Discarded {
+    /// Number of discarded dead letters.
+    pub discarded: usize,
 }
 
 /// The configured receivers.
@@ -214,8 +234,6 @@ pub struct Receiver {
     pub archived: u64,
     /// Number of alerts that the archive has rejected.
     pub rejected: u64,
-    /// IDs of the latest 1,000 alerts that the archive has rejected, unless they were sent again.
-    pub set_aside: Vec<String>,
     /// Number of alerts that left the history before they were archived.
     pub missed: u64,
 }
@@ -226,16 +244,6 @@ string_enum! {
         Notify = "notify",
         Archive = "archive",
     }
-}
-
-/// Alerts to send to an archive again, after their delivery has failed.
-#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
-#[serde(deny_unknown_fields)]
-pub struct ResendAlerts {
-    /// IDs of alerts in the history. Default: all that are set aside for the archive.
-    #[serde(default)]
-    #[schemars(length(max = 1000))]
-    pub alerts: Vec<String>,
 }
 
 /// Attempts of one node to deliver notifications.

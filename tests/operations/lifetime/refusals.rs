@@ -104,13 +104,17 @@ fn refused_alerts_block_no_others(refusal: u16) {
     expect_count("/logs", "harmless", 5);
     expect_count("/pager", "notification refused", 12);
     site.expect(
-        "tiercelctl receiver set-aside logs -o json | jq -s length | grep -x 12",
+        "tiercelctl dead-letters list --receiver logs -o json | jq -s length | grep -x 12",
         "",
     );
 
     firewall.lock().unwrap().is_off = true;
-    site.run("tiercelctl receiver resend logs");
+    site.run("tiercelctl dead-letters resend --receiver logs");
     expect_count("/logs", FORBIDDEN, 12);
+    site.expect(
+        "tiercelctl dead-letters list --receiver logs -o json | jq -s length | grep -x 0",
+        "",
+    );
 }
 
 #[test]

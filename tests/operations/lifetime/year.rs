@@ -174,9 +174,11 @@ impl Year {
         machine.config["listen"] = listen;
         machine.write_config();
 
-        let restore = "tiercel-aggregator restore --config m7/config.yaml --pending send";
+        let restore = "tiercel-aggregator restore --config m7/config.yaml";
         self.site.run(&format!("{restore} {backup}"));
         self.site.start_members();
+        self.site
+            .run("tiercelctl dead-letters resend --reason restored");
         self.site.add_voter("m8");
         self.site.add_voter("m9");
         self.check();

@@ -22,7 +22,7 @@ pub(crate) enum Permission {
     Respond,
     /// Add alerts, as agents do.
     AddAlerts,
-    /// Resend or discard notifications, retry them, and test receivers.
+    /// Resend or discard dead letters, and test receivers.
     ManageNotifications,
     /// Add, change and remove users, and revoke their tokens and client certificates.
     ManageUsers,

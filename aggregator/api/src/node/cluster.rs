@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 
 use futures::future::BoxFuture;
 use tiercel_alert::Text;
-use tiercel_proto::AlertId;
 use tiercel_raft::{Cluster, ClusterStatus, Health, ProposeError};
 use tiercel_state::{
     AgentState, ArchiveProgress, Author, Backlog, Counters, IncidentStatus, LastError,
@@ -60,7 +59,7 @@ pub struct ReplicatedCounters {
     pub incidents: Vec<(IncidentStatus, usize)>,
     /// Number of pairs of alert and receiver that wait for a notification.
     pub waiting: u64,
-    /// Number of failed notifications that can be resent.
+    /// Number of dead letters.
     pub dead_letters: usize,
     /// Number of agents in each state.
     pub agents: Vec<(AgentState, usize)>,
@@ -69,8 +68,6 @@ pub struct ReplicatedCounters {
     /// Last error of each receiver that has had one.
     pub last_errors: BTreeMap<Text, LastError>,
     pub archives: BTreeMap<Text, ArchiveProgress>,
-    /// The alerts that are set aside for each archive.
-    pub set_aside: BTreeMap<Text, Vec<AlertId>>,
 }
 
 impl ReplicatedCounters {
@@ -105,11 +102,6 @@ impl ReplicatedCounters {
                 .archives()
                 .iter()
                 .map(|(name, progress)| (name.clone(), *progress))
-                .collect(),
-            set_aside: state
-                .archives()
-                .iter()
-                .map(|(name, _)| (name.clone(), state.archives().set_aside(name).to_vec()))
                 .collect(),
         }
     }

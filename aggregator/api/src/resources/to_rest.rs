@@ -4,7 +4,7 @@ use tiercel_alert::{OriginKind, Priority};
 use tiercel_rest as rest;
 use tiercel_state::{
     AgentState, AlertOutcome, AuthorKind, Classification, FailureReason, IncidentStatus,
-    LoginMethod, NotificationState, SenderKind, SilenceState,
+    LoginMethod, NotificationInfo, NotificationState, SenderKind, SilenceState, rfc3339,
 };
 use tiercel_tls::ClientRole;
 
@@ -83,7 +83,20 @@ pub(crate) fn silence_state(state: SilenceState) -> rest::SilenceState {
     }
 }
 
-pub(crate) fn notification_state(state: NotificationState) -> rest::NotificationState {
+pub(crate) fn notification(info: &NotificationInfo) -> rest::Notification {
+    rest::Notification {
+        id: info.id.0,
+        receiver: info.receiver.to_string(),
+        about: info.about.clone(),
+        state: notification_state(info.state),
+        created_at: rfc3339(info.created_at),
+        at: rfc3339(info.at),
+        attempts: info.attempts,
+        error: info.error.as_deref().map(str::to_owned),
+    }
+}
+
+fn notification_state(state: NotificationState) -> rest::NotificationState {
     match state {
         NotificationState::Pending => rest::NotificationState::Pending,
         NotificationState::Sending => rest::NotificationState::Sending,

@@ -2,6 +2,7 @@
 
 mod bundles;
 mod day;
+mod dead_letters;
 mod incidents;
 mod messages;
 mod origin_silences;
@@ -1231,17 +1232,11 @@ async fn receivers_are_tested_and_retried() {
     );
     assert_eq!(post("pager/test").await.0, StatusCode::NOT_FOUND);
 
-    // A retry needs a pending notification. `admit(1)` adds one alert, which creates one.
-    assert_eq!(
-        post("audit/retry").await.0,
-        StatusCode::NOT_FOUND,
-        "nothing is pending"
-    );
+    // Resending to a receiver also retries its pending notifications. `admit(1)` creates one.
+    let retry = || dead_letters::post(&server, "resend", json!({"receiver": "audit"}));
+    assert_eq!(retry().await.1, json!({"resent": 0, "retried": 0}));
     server.cluster.admit(1);
-    assert_eq!(
-        post("audit/retry").await,
-        (StatusCode::OK, json!({"resent": 1}))
-    );
+    assert_eq!(retry().await.1, json!({"resent": 0, "retried": 1}));
 
     // The audit log has the retry and both tests, newest first, under the name of their author.
     let (_, audit) = server.get("/api/v1/audit?by=admin&since=1h").await;

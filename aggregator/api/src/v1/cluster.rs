@@ -6,8 +6,8 @@ use axum::body::Bytes;
 use axum::extract::State;
 use tiercel_raft::{JoinToken, NodeId, Operation, OperationError};
 use tiercel_rest::{
-    Addresses, ConfirmedTime, Force, HeldPolicy, MemberKeys, MemberKeysRequest, NewMember,
-    NodeHealth, Replacement, Response, Snapshot, TimeConfirmation, TransferTarget,
+    Addresses, ConfirmedTime, Force, MemberKeys, MemberKeysRequest, NewMember, NodeHealth,
+    Replacement, Response, Snapshot, TimeConfirmation, TransferTarget,
 };
 use tiercel_state::{Author, AuthorKind, Change, UserAction, rfc3339};
 use tiercel_tls::Identity;
@@ -179,19 +179,6 @@ pub(crate) async fn finalize_upgrade(
     State(api): State<Arc<Api>>,
 ) -> Result<Json<Response>, ApiError> {
     operate(&principal, &api, Operation::FinalizeUpgrade).await
-}
-
-pub(crate) async fn decide_held(
-    principal: Principal,
-    State(api): State<Arc<Api>>,
-    Json(body): Json<HeldPolicy>,
-) -> Result<Json<Response>, ApiError> {
-    let policy = body
-        .policy
-        .as_str()
-        .parse()
-        .map_err(|error| ApiError::parameter("policy", error, "send or discard"))?;
-    operate(&principal, &api, Operation::DecideHeld { policy }).await
 }
 
 /// Lets the cluster follow a jump of its members' clocks at once, also with its retention.

@@ -11,6 +11,7 @@ pub(crate) mod bundles;
 pub(crate) mod cluster;
 pub(crate) mod conditions;
 pub(crate) mod config;
+pub(crate) mod dead_letters;
 pub(crate) mod explain;
 pub(crate) mod export;
 pub(crate) mod findings;

@@ -1,22 +1,18 @@
-//! `/api/v1/notifications`: pending and failed notifications.
+//! `/api/v1/notifications`: pending notifications.
 
 use std::sync::Arc;
 
 use axum::extract::State;
 use schemars::JsonSchema;
 use serde::Deserialize;
-use tiercel_rest::{
-    AlertNotification, AlertNotifications, Attempt, Notification, Notifications, Resend, Resent,
-    Step, StepKind,
-};
+use tiercel_rest::{AlertNotification, AlertNotifications, Attempt, Notifications, Step, StepKind};
 use tiercel_state::{
     self as triage, AlertOutcome, LoggedNotification, NotificationId, NotificationInfo,
-    NotificationState, UserAction, rfc3339,
+    NotificationState, rfc3339,
 };
 
 use crate::auth::Principal;
 use crate::resources::alerts;
-use crate::resources::audit::apply_user_action;
 use crate::resources::to_rest;
 use crate::server::extract::{Json, Path, UrlQuery};
 use crate::{Api, ApiError};
@@ -30,59 +26,29 @@ const NOTIFICATIONS_MAX: usize = 1_000;
 pub(crate) struct ListQuery {
     /// Only notifications to this receiver.
     receiver: Option<String>,
-    /// Only notifications in this state.
-    #[schemars(with = "Option<String>", extend("enum" = ["pending", "sending", "failed"]))]
-    state: Option<NotificationState>,
 }
 
-/// Lists notifications, pending ones first.
+/// Lists pending notifications, oldest first.
 pub(crate) async fn list(
     State(api): State<Arc<Api>>,
     UrlQuery(query): UrlQuery<ListQuery>,
 ) -> Result<Json<Notifications>, ApiError> {
-    let (notifications, total) = notifications(&api, &query, NOTIFICATIONS_MAX);
-    Ok(Json(Notifications {
-        notifications: notifications.iter().map(notification).collect(),
-        total,
-    }))
-}
-
-/// Sends failed notifications again.
-pub(crate) async fn resend(
-    State(api): State<Arc<Api>>,
-    principal: Principal,
-    Json(Resend { ids, all, receiver }): Json<Resend>,
-) -> Result<Json<Resent>, ApiError> {
-    if ids.is_empty() && !all && receiver.is_none() {
-        return Err(ApiError::parameter(
-            "body",
-            "selects no notifications",
-            "set ids, receiver, or all: true",
-        ));
-    }
-
-    // `all` needs no test of its own: without IDs and a receiver, nothing narrows the selection.
-    let query = ListQuery {
-        receiver,
-        state: Some(NotificationState::Failed),
+    let receiver = query.receiver.as_deref();
+    let is_selected = |info: &NotificationInfo| {
+        info.state != NotificationState::Failed
+            && receiver.is_none_or(|name| *name == *info.receiver)
     };
-    let (failed, _) = notifications(&api, &query, usize::MAX);
-    let chosen = failed
-        .iter()
-        .map(|notification| notification.id)
-        .filter(|id| ids.is_empty() || ids.contains(&id.0));
-    let ids: Vec<NotificationId> = chosen.collect();
-    let count = ids.len();
-    if count == 0 {
-        return Err(ApiError::NotFound {
-            message: "no such failed notification".to_owned(),
-            hint: "`tiercelctl notifications list --failed` shows the IDs",
-        });
-    }
 
-    apply_user_action(&api, &principal, UserAction::Resend { ids }).await?;
-    tracing::info!(count, author = %principal.author, "resending failed notifications");
-    Ok(Json(Resent { resent: count }))
+    let mut found = Notifications::default();
+    api.view.read(&mut |state| {
+        for info in state.notifications().filter(is_selected) {
+            found.total += 1;
+            if found.notifications.len() < NOTIFICATIONS_MAX {
+                found.notifications.push(to_rest::notification(&info));
+            }
+        }
+    });
+    Ok(Json(found))
 }
 
 /// Shows how an alert was processed, and the notifications about it.
@@ -203,45 +169,5 @@ fn logged(
         state,
         created_at: rfc3339(notification.created_at),
         attempts: notification.attempts.iter().map(attempt).collect(),
-    }
-}
-
-/// Returns up to `notifications_max` matching notifications, and the total number that match.
-fn notifications(
-    api: &Api,
-    query: &ListQuery,
-    notifications_max: usize,
-) -> (Vec<NotificationInfo>, usize) {
-    let mut found = Vec::new();
-    let mut total = 0;
-    api.view.read(&mut |state| {
-        let wanted = state.notifications().filter(|notification| {
-            query.state.is_none_or(|state| state == notification.state)
-                && query
-                    .receiver
-                    .as_deref()
-                    .is_none_or(|name| name == &*notification.receiver)
-        });
-        for notification in wanted {
-            total += 1;
-            if found.len() < notifications_max {
-                found.push(notification);
-            }
-        }
-    });
-    (found, total)
-}
-
-fn notification(info: &NotificationInfo) -> Notification {
-    Notification {
-        id: info.id.0,
-        receiver: info.receiver.to_string(),
-        about: info.about.clone(),
-        state: to_rest::notification_state(info.state),
-        reason: info.reason.map(to_rest::failure_reason),
-        created_at: rfc3339(info.created_at),
-        at: rfc3339(info.at),
-        attempts: info.attempts,
-        error: info.error.as_deref().map(str::to_owned),
     }
 }

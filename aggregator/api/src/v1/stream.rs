@@ -329,7 +329,7 @@ fn status(api: &Api) -> rest::StreamStatus {
             .iter()
             .filter(|(_, agent)| agent.state == AgentState::Offline)
             .count();
-        status.failed_notifications = state.dead_letters_len();
+        status.dead_letters = state.dead_letters_len();
     });
     status
 }

@@ -26,7 +26,7 @@ struct Envelope<'a> {
     kind: &'static str,
     /// This ID is the same in all attempts, so that receivers can recognise duplicates.
     notification_id: String,
-    /// The number in `tiercelctl notifications list`.
+    /// The number in `tiercelctl notifications list` and `dead-letters list`.
     notification_number: u64,
     receiver: &'a str,
     attempt: u32,

@@ -16,8 +16,7 @@ use crate::transport::probe::{RESPONSE_TIMEOUT, others, probe_peers, probe_peers
 use openraft::ChangeMembers;
 use openraft::error::{ChangeMembershipError, ClientWriteError, RaftError};
 use tiercel_state::{
-    Author, AuthorKind, Change, Command, MembershipChange, MembershipError, PendingPolicy, Reply,
-    UserAction,
+    Author, AuthorKind, Change, Command, MembershipChange, MembershipError, Reply, UserAction,
 };
 use tracing::{info, warn};
 use uuid::Uuid;
@@ -103,20 +102,6 @@ impl Cluster {
                 ingest,
                 force,
             } => self.change_address(by, node, raft, ingest, force).await,
-            // After a restore, the notifications of the backup can be held until an operator
-            // decides about them. `decided` is their number.
-            Operation::DecideHeld { policy } => {
-                let decided = self
-                    .administer(by, MembershipChange::DecideHeld { policy })
-                    .await?;
-                let fate = match policy {
-                    PendingPolicy::Hold => "stay held",
-                    PendingPolicy::Send => "are sent now, marked as possible duplicates",
-                    PendingPolicy::Discard => "are discarded",
-                };
-                let message = format!("{decided} held notifications {fate}");
-                Ok(Outcome::of_cluster(message))
-            }
         }
     }
 
@@ -491,7 +476,7 @@ impl Cluster {
     }
 
     /// Commits a change to the membership records in the state. Returns the number in the reply,
-    /// such as the ID of an added node or the count of held notifications.
+    /// such as the ID of an added node.
     pub(crate) async fn administer(
         &self,
         by: &Author,

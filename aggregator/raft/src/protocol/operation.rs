@@ -5,7 +5,7 @@ use crate::protocol::join_token::JoinToken;
 use crate::protocol::proposal::ProposeError;
 use crate::protocol::types::NodeId;
 use serde::{Deserialize, Serialize};
-use tiercel_state::{Author, MembershipError, PendingPolicy};
+use tiercel_state::{Author, MembershipError};
 use uuid::Uuid;
 
 /// A change of the cluster.
@@ -57,11 +57,6 @@ pub enum Operation {
     Transfer {
         /// The new leader; by default the reachable voter with the highest match index.
         to: Option<NodeId>,
-    },
-    /// Decide about the notifications that have been held since the cluster was restored.
-    DecideHeld {
-        /// Whether to hold, send or discard them.
-        policy: PendingPolicy,
     },
     /// Finalize an upgrade: use the newest data format that all members support.
     FinalizeUpgrade,

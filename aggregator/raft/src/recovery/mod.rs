@@ -11,7 +11,7 @@ use std::sync::Arc;
 
 use openraft::storage::{RaftLogStorage as _, RaftStateMachine as _};
 use openraft::{RaftLogReader as _, StorageHelper};
-use tiercel_state::{AlertSink, ArchiveCursor, Author, NewCluster, PendingPolicy};
+use tiercel_state::{AlertSink, ArchiveCursor, Author, NewCluster};
 use tiercel_tls::{ClientTls, Credentials};
 use tracing::info;
 use uuid::Uuid;
@@ -138,17 +138,13 @@ pub enum RestoreError {
     Apply(#[from] StorageError),
 }
 
-/// Creates a new cluster of one node from a backup. `pending` decides about the notifications that
-/// were pending at the time of the backup, because most of them have been delivered since.
+/// Creates a new cluster of one node from a backup. Notifications that were pending in the backup
+/// become dead letters, because most of them have been delivered since.
 #[expect(
     clippy::result_large_err,
     reason = "it is made once, and the process ends with it"
 )]
-pub fn restore(
-    options: &RestoreOptions,
-    file: &Path,
-    pending: PendingPolicy,
-) -> Result<RestoreSummary, RestoreError> {
+pub fn restore(options: &RestoreOptions, file: &Path) -> Result<RestoreSummary, RestoreError> {
     if data_directory::is_used(&options.data) {
         return Err(RestoreError::NotEmpty {
             path: options.data.clone(),
@@ -165,13 +161,10 @@ pub fn restore(
         source,
     })?;
 
-    let decided = contents.state.decide_pending(pending);
+    let pending = contents.state.dead_letter_pending();
     let snapshots = SnapshotFolder::open(&options.data.join(SNAPSHOTS))?;
     let summary = create_cluster(options, &snapshots, contents, "restore")?;
-    Ok(RestoreSummary {
-        pending: decided,
-        ..summary
-    })
+    Ok(RestoreSummary { pending, ..summary })
 }
 
 fn names(members: &BTreeMap<NodeId, Member>) -> String {

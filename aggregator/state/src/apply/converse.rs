@@ -668,7 +668,7 @@ impl State {
             let replaceable = self
                 .outbox
                 .about(&target.receiver, message)
-                .find(|(_, row)| !row.is_claimed() && !row.result_unknown && !row.is_held())
+                .find(|(_, row)| !row.is_claimed() && !row.result_unknown)
                 .map(|(id, _)| id);
 
             if let Some(id) = replaceable {

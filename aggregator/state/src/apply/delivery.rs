@@ -9,7 +9,7 @@ use tiercel_proto::AlertId;
 
 use crate::delivery::dead_letters::DeadLetter;
 use crate::delivery::digest::Digest;
-use crate::delivery::outbox::{DeliveryState, HELD, Purpose, Row};
+use crate::delivery::outbox::{DeliveryState, Purpose, Row};
 use crate::{
     AttemptResult, Completion, Effect, FailureReason, NotificationId, Owner, State, UnixMillis,
     UserActionError,
@@ -43,7 +43,7 @@ pub struct Backlog {
     pub sending: u64,
     /// Creation time of the oldest notification.
     pub oldest_at: UnixMillis,
-    /// Earliest time of the next attempt; `None` if none is pending, or all are held.
+    /// Earliest time of the next attempt; `None` if none is pending.
     pub next_attempt_at: Option<UnixMillis>,
 }
 
@@ -181,7 +181,7 @@ impl State {
             match &row.delivery {
                 DeliveryState::Pending { due, .. } => {
                     backlog.pending += 1;
-                    if *due != HELD && backlog.next_attempt_at.is_none_or(|next| *due < next) {
+                    if backlog.next_attempt_at.is_none_or(|next| *due < next) {
                         backlog.next_attempt_at = Some(*due);
                     }
                 }
@@ -245,16 +245,20 @@ impl State {
         pending.chain(failed).filter(|row| !row.is_update())
     }
 
-    /// Returns the receiver of each dead letter, and when it failed.
-    pub fn dead_letter_times(&self) -> impl Iterator<Item = (&Text, UnixMillis)> {
+    /// Iterates over the receivers of notifications that were dead-lettered after `since`, or by a
+    /// restore at any time. A receiver appears once per dead letter.
+    pub fn receivers_with_dead_letters(&self, since: UnixMillis) -> impl Iterator<Item = &Text> {
         self.dead_letters
             .iter()
-            .map(|(_, letter)| (&letter.row.receiver, letter.at))
+            .filter(move |(_, letter)| {
+                letter.at > since || letter.reason == FailureReason::Restored
+            })
+            .map(|(_, letter)| &letter.row.receiver)
     }
 
-    /// Number of dead letters.
+    /// Number of dead letters, including alerts that archives rejected.
     pub fn dead_letters_len(&self) -> usize {
-        self.dead_letters.iter().count()
+        self.dead_letters.iter().count() + self.archives.dead_letters().count()
     }
 
     /// Number of undelivered notifications.
@@ -409,11 +413,21 @@ impl State {
         error: Text,
         effects: &mut Vec<Effect>,
     ) {
-        let Some(mut row) = self.outbox.take(id) else {
+        let Some(row) = self.outbox.take(id) else {
             return;
         };
         self.continue_after(&row, effects);
+        self.dead_letter(id, row, reason, error);
+    }
 
+    /// Stores a notification that has left the outbox as a dead letter.
+    pub(super) fn dead_letter(
+        &mut self,
+        id: NotificationId,
+        mut row: Row,
+        reason: FailureReason,
+        error: Text,
+    ) {
         // Only a rejection proves that the receiver did not accept the notification.
         row.result_unknown |= reason != FailureReason::Rejected;
         *self.counters.failed.entry(reason).or_default() += 1;
@@ -481,16 +495,14 @@ impl State {
     }
 
     /// Makes the pending notifications of a receiver due immediately, and returns their number.
-    /// Fails if there are none. Held notifications, which wait for an operator after a restore, are
-    /// left alone.
+    /// Fails if there are none.
     pub(super) fn retry_now(
         &mut self,
         receiver: &Text,
         effects: &mut Vec<Effect>,
     ) -> Result<usize, UserActionError> {
         let now = self.now;
-        let is_pending =
-            |row: &Row| row.receiver == *receiver && !row.is_claimed() && !row.is_held();
+        let is_pending = |row: &Row| row.receiver == *receiver && !row.is_claimed();
         let ids: Vec<_> = self
             .outbox
             .iter()

@@ -158,7 +158,7 @@ impl State {
             }
             Command::ChangeMembership { at, author, change } => {
                 self.advance_time(at, &mut effects);
-                Reply::MembershipChanged(self.change_membership(author, change, &mut effects))
+                Reply::MembershipChanged(self.change_membership(author, change))
             }
             Command::UserAction { at, author, action } => {
                 self.advance_time(at, &mut effects);
@@ -175,7 +175,7 @@ impl State {
             }
             Command::AdvanceArchive { at, batch } => {
                 self.advance_time(at, &mut effects);
-                self.archives.advance(batch);
+                self.counters.dead_letters_evicted += self.archives.advance(batch);
                 Reply::Done
             }
         };

@@ -4,14 +4,11 @@
 use uuid::Uuid;
 
 use crate::cluster::expiry_clock::ExpiryClock;
-use crate::delivery::outbox::{DeliveryState, HELD};
+use crate::delivery::outbox::DeliveryState;
 use crate::fleet::agent_tokens::AgentTokens;
 use crate::suppress::inhibition::InhibitionSources;
 use crate::suppress::rate_limits::RateLimits;
-use crate::{
-    Author, Change, Effect, FailureReason, MembershipChange, MembershipError, NotificationId,
-    PendingPolicy, State, UnixMillis,
-};
+use crate::{Author, Change, FailureReason, MembershipChange, MembershipError, State, UnixMillis};
 
 /// Parameters of the new cluster.
 #[derive(Debug, Clone)]
@@ -97,81 +94,40 @@ impl State {
         for id in ids {
             self.outbox.update(id, |row| {
                 row.created_at = row.created_at.min(now);
-                if !row.is_held() {
-                    row.delivery = DeliveryState::Pending {
-                        due: now,
-                        error: None,
-                    };
-                }
+                row.delivery = DeliveryState::Pending {
+                    due: now,
+                    error: None,
+                };
             });
         }
     }
 
-    /// Holds, sends or discards all pending notifications, including findings that still wait.
-    /// Returns their number.
-    pub fn decide_pending(&mut self, policy: PendingPolicy) -> usize {
+    /// Dead-letters all pending notifications, including findings that are still waiting, and
+    /// returns their number. A restore calls this because the old cluster has probably delivered
+    /// them since the backup.
+    pub fn dead_letter_pending(&mut self) -> usize {
         self.flush_all(&mut Vec::new());
+
         let ids: Vec<_> = self.outbox.iter().map(|(id, _)| *id).collect();
-        self.decide(ids, policy)
+        for id in &ids {
+            if let Some(row) = self.outbox.take(*id) {
+                let error = "pending in the restored backup; may already have been delivered";
+                self.dead_letter(*id, row, FailureReason::Restored, error.into());
+            }
+        }
+        ids.len()
     }
 
-    /// Applies a change of an operator. Returns the node ID or the number of notifications that it
-    /// affected. Held notifications are those that wait for a decision after a restore.
+    /// Applies an operator's change. Returns the affected node ID, or the new format.
     pub(super) fn change_membership(
         &mut self,
         author: Author,
         change: MembershipChange,
-        effects: &mut Vec<Effect>,
     ) -> Result<u64, MembershipError> {
-        // Only the decision about held notifications needs the outbox. The membership applies all
-        // other changes by itself.
-        let MembershipChange::DecideHeld { policy } = change else {
-            let (node, change) = self.membership.apply(self.now, change)?;
-            if let Some(change) = change {
-                self.record_change(author, change);
-            }
-            return Ok(node);
-        };
-
-        let held = self.outbox.iter().filter(|(_, row)| row.is_held());
-        let ids = held.map(|(id, _)| *id).collect();
-        let decided = self.decide(ids, policy);
-        effects.extend(
-            self.pending_receivers()
-                .map(|receiver| Effect::NotificationPending {
-                    receiver: receiver.clone(),
-                }),
-        );
-
-        let change = Change::new("decide held notifications", decided, "held", policy.name());
-        self.record_change(author, change);
-        Ok(decided as u64)
-    }
-
-    /// Number of notifications that wait for the decision of an operator.
-    pub fn held_len(&self) -> usize {
-        self.outbox.iter().filter(|(_, row)| row.is_held()).count()
-    }
-
-    fn decide(&mut self, ids: Vec<NotificationId>, policy: PendingPolicy) -> usize {
-        for id in &ids {
-            let (due, error) = match policy {
-                PendingPolicy::Hold => (HELD, Some("held since the cluster was restored".into())),
-                PendingPolicy::Send => (self.now, None),
-                PendingPolicy::Discard => {
-                    self.outbox.take(*id);
-                    *self
-                        .counters
-                        .failed
-                        .entry(FailureReason::Restored)
-                        .or_default() += 1;
-                    continue;
-                }
-            };
-            self.outbox.update(*id, |row| {
-                row.delivery = DeliveryState::Pending { due, error };
-            });
+        let (node, change) = self.membership.apply(self.now, change)?;
+        if let Some(change) = change {
+            self.record_change(author, change);
         }
-        ids.len()
+        Ok(node)
     }
 }

@@ -43,7 +43,21 @@ impl State {
             UserAction::Resend { ids } => {
                 self.resend(&ids, effects)?;
                 let ids: Vec<String> = ids.iter().map(ToString::to_string).collect();
-                Change::new("resend notifications", ids.join(", "), "failed", "pending")
+                Change::new("resend dead letters", ids.join(", "), "failed", "pending")
+            }
+            UserAction::Discard {
+                receiver,
+                notifications,
+                alerts,
+            } => {
+                let before = self.dead_letters_len();
+                for id in notifications {
+                    self.dead_letters.take(id);
+                }
+                self.archives.remove_dead_letters(&receiver, &alerts);
+
+                let discarded = format!("{} dead letters", before - self.dead_letters_len());
+                Change::new("discard dead letters", receiver, discarded, "")
             }
             UserAction::RetryNow { receiver } => {
                 let pending = self.retry_now(&receiver, effects)?;
@@ -80,9 +94,9 @@ impl State {
                 Change::new("confirm time", "cluster", rfc3339(now), rfc3339(self.now))
             }
             UserAction::ResentToArchive { receiver, alerts } => {
-                self.archives.forget_set_aside(&receiver, &alerts);
+                self.archives.remove_dead_letters(&receiver, &alerts);
                 let count = format!("{} alerts", alerts.len());
-                Change::new("resend alerts", receiver, "", count)
+                Change::new("resend dead letters", receiver, "", count)
             }
             UserAction::RecordOnce(change) if self.has_just_recorded(&author, &change) => {
                 return Ok(());

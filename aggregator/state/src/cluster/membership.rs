@@ -7,7 +7,7 @@ use tiercel_alert::Text;
 use uuid::Uuid;
 
 use crate::format::FORMAT;
-use crate::{Change, PendingPolicy, UnixMillis};
+use crate::{Change, UnixMillis};
 
 /// Limit for unused join tokens; a cluster has only a few members.
 const JOINING_MAX: usize = 32;
@@ -49,7 +49,7 @@ pub struct JoiningMember {
     pub at: UnixMillis,
 }
 
-/// A change of the members, of the format or of held notifications. Each one is in the audit log.
+/// A change of the members or of the format. Each one is in the audit log.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum MembershipChange {
     /// Creates a join token for a new node ID.
@@ -73,11 +73,6 @@ pub enum MembershipChange {
     },
     /// Revokes a join token.
     CancelJoin { node: u64 },
-    /// Decides about notifications that are held since the cluster was restored.
-    DecideHeld {
-        /// What to do with them.
-        policy: PendingPolicy,
-    },
     /// Ends an upgrade: data is stored and sent in the format of the new release.
     RaiseFormat { format: u32 },
 }
@@ -259,8 +254,6 @@ impl Membership {
                 let change = Change::new("finalize upgrade", "format", before, self.format);
                 Ok((self.format.into(), Some(change)))
             }
-            // Applied by `State`, which has the notifications.
-            MembershipChange::DecideHeld { .. } => Ok((0, None)),
         }
     }
 }

@@ -415,7 +415,6 @@ fn types() -> String {
         Item,
         FailureReason,
         AttemptResult,
-        PendingPolicy,
         MembershipChange,
         Classification,
         Decision,

@@ -16,9 +16,9 @@ use crate::{AlertOutcome, ArchiveCursor, Sender, UnixMillis};
 /// is furthest behind is removed.
 const ARCHIVES_MAX: usize = 256;
 
-/// Limit for the alerts that are set aside for one archive. Beyond it, the oldest are forgotten;
+/// Limit for one archive's dead letters. Beyond it, the oldest are evicted;
 /// [`ArchiveProgress::rejected`] still counts them.
-const SET_ASIDE_MAX: usize = 1_000;
+const DEAD_LETTERS_MAX: usize = 1_000;
 
 /// An accepted alert, for archives.
 #[derive(Debug, Clone, PartialEq)]
@@ -74,8 +74,9 @@ pub struct ArchivedBatch {
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub struct Archives {
     progress: BTreeMap<Text, ArchiveProgress>,
-    /// The alerts that each archive has rejected, and that were not sent again; the oldest first.
-    set_aside: BTreeMap<Text, Vec<AlertId>>,
+    /// The alerts that each archive has rejected, and that were neither resent nor discarded,
+    /// oldest first.
+    dead_letters: BTreeMap<Text, Vec<AlertId>>,
 }
 
 impl Archives {
@@ -89,17 +90,18 @@ impl Archives {
     }
 
     /// Advances an archive. A batch that was read from another cursor is ignored: another leader
-    /// has already sent it.
-    pub(crate) fn advance(&mut self, batch: ArchivedBatch) {
+    /// has already sent it. Returns the number of evicted dead letters.
+    pub(crate) fn advance(&mut self, batch: ArchivedBatch) -> u64 {
         // The batch has the alerts after the cursor `after`, up to the cursor `through`. For a new
         // archive, `after` is `None`, which is less than any cursor.
         let before = self.progress.get(&batch.receiver).copied();
         let starts_at_cursor = before.map(|progress| progress.cursor) == batch.after;
         let moves_forward = batch.after < Some(batch.through);
         if !starts_at_cursor || !moves_forward {
-            return;
+            return 0;
         }
 
+        let mut evicted = 0;
         if before.is_none() && self.progress.len() >= ARCHIVES_MAX {
             let furthest_behind = self
                 .progress
@@ -107,7 +109,7 @@ impl Archives {
                 .min_by_key(|(_, progress)| progress.cursor);
             if let Some(name) = furthest_behind.map(|(name, _)| name.clone()) {
                 self.progress.remove(&name);
-                self.set_aside.remove(&name);
+                evicted += self.dead_letters.remove(&name).map_or(0, |ids| ids.len());
             }
         }
 
@@ -124,20 +126,25 @@ impl Archives {
         progress.missed += expected.saturating_sub(processed);
 
         if rejected > 0 {
-            let set_aside = self.set_aside.entry(batch.receiver).or_default();
-            set_aside.extend(batch.rejected);
-            set_aside.drain(..set_aside.len().saturating_sub(SET_ASIDE_MAX));
+            let dead_letters = self.dead_letters.entry(batch.receiver).or_default();
+            dead_letters.extend(batch.rejected);
+            let excess = dead_letters.len().saturating_sub(DEAD_LETTERS_MAX);
+            dead_letters.drain(..excess);
+            evicted += excess;
         }
+        evicted as u64
     }
 
-    /// Returns the alerts that an archive has rejected, and that were not sent again since.
-    pub fn set_aside(&self, receiver: &str) -> &[AlertId] {
-        self.set_aside.get(receiver).map_or(&[], Vec::as_slice)
+    /// Iterates over the dead letters as pairs of archive and alert. The history has their content.
+    pub fn dead_letters(&self) -> impl Iterator<Item = (&Text, AlertId)> {
+        self.dead_letters
+            .iter()
+            .flat_map(|(archive, alerts)| alerts.iter().map(move |id| (archive, *id)))
     }
 
-    pub(crate) fn forget_set_aside(&mut self, receiver: &str, alerts: &[AlertId]) {
-        if let Some(set_aside) = self.set_aside.get_mut(receiver) {
-            set_aside.retain(|id| !alerts.contains(id));
+    pub(crate) fn remove_dead_letters(&mut self, receiver: &str, alerts: &[AlertId]) {
+        if let Some(dead_letters) = self.dead_letters.get_mut(receiver) {
+            dead_letters.retain(|id| !alerts.contains(id));
         }
     }
 

@@ -91,8 +91,8 @@ pub enum FailureReason {
     Rejected,
     /// The notification was not delivered within the time limit for retries.
     Expired,
-    /// The notification was pending in the backup from which the cluster was restored, and an
-    /// operator discarded it.
+    /// The notification was pending in the backup from which the cluster was restored, so it may
+    /// have been delivered since.
     Restored,
     /// The result of an attempt is unknown, and the receiver uses at-most-once delivery.
     ResultUnknown,

@@ -18,7 +18,9 @@ const BYTES_MAX: usize = 16 << 20;
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub(crate) struct DeadLetters {
     by_id: BTreeMap<NotificationId, DeadLetter>,
-    bytes: usize,
+    /// Number and size of the letters that count toward the limits.
+    evictable_len: usize,
+    evictable_bytes: usize,
 }
 
 /// A failed notification.
@@ -30,13 +32,27 @@ pub(crate) struct DeadLetter {
     pub(crate) at: UnixMillis,
 }
 
+impl DeadLetter {
+    /// A restore dead-letters the whole outbox, which has larger limits of its own. Those letters
+    /// stay until an operator resends or discards them.
+    fn is_evictable(&self) -> bool {
+        self.reason != FailureReason::Restored
+    }
+}
+
 impl DeadLetters {
     /// Adds a dead letter and returns how many others were evicted for it.
     pub(crate) fn keep(&mut self, id: NotificationId, letter: DeadLetter) -> u64 {
-        self.bytes += letter.row.digest.bytes();
+        if letter.is_evictable() {
+            self.evictable_len += 1;
+            self.evictable_bytes += letter.row.digest.bytes();
+        }
         self.by_id.insert(id, letter);
+
         let mut evicted = 0;
-        while self.by_id.len() > LETTERS_MAX || (self.bytes > BYTES_MAX && self.by_id.len() > 1) {
+        while self.evictable_len > LETTERS_MAX
+            || (self.evictable_bytes > BYTES_MAX && self.evictable_len > 1)
+        {
             let Some(id) = self.oldest_of_largest_sender() else {
                 break;
             };
@@ -48,8 +64,8 @@ impl DeadLetters {
 
     fn oldest_of_largest_sender(&self) -> Option<NotificationId> {
         let mut by_sender: BTreeMap<&Sender, (usize, NotificationId)> = BTreeMap::new();
-        for (id, letter) in &self.by_id {
-            let (bytes, _) = by_sender.entry(&letter.row.owner).or_insert((0, *id));
+        for (id, letter) in self.iter().filter(|(_, letter)| letter.is_evictable()) {
+            let (bytes, _) = by_sender.entry(&letter.row.owner).or_insert((0, id));
             *bytes += letter.row.digest.bytes();
         }
 
@@ -61,7 +77,10 @@ impl DeadLetters {
     /// Removes and returns a dead letter.
     pub(crate) fn take(&mut self, id: NotificationId) -> Option<Row> {
         let letter = self.by_id.remove(&id)?;
-        self.bytes -= letter.row.digest.bytes();
+        if letter.is_evictable() {
+            self.evictable_len -= 1;
+            self.evictable_bytes -= letter.row.digest.bytes();
+        }
         Some(letter.row)
     }
 

@@ -11,9 +11,6 @@ use super::conversation::{Subject, SubjectKey};
 use super::digest::Digest;
 use crate::{MessageKey, NotificationEvent, NotificationId, Owner, Sender, UnixMillis};
 
-/// Due time of held notifications: never, until an operator decides.
-pub(crate) const HELD: UnixMillis = UnixMillis(u64::MAX);
-
 /// Undelivered notifications and their indexes. The shares of the conversations limit their number.
 ///
 /// The indexes must follow from the rows alone. Otherwise replicas that were restored from a
@@ -121,16 +118,11 @@ impl Row {
         matches!(self.delivery, DeliveryState::Claimed { .. })
     }
 
-    /// Returns whether the notification waits for the decision of an operator.
-    pub(crate) fn is_held(&self) -> bool {
-        matches!(self.delivery, DeliveryState::Pending { due: HELD, .. })
-    }
-
-    /// Returns whether later notifications wait for this one. They do not wait for an operator, nor
-    /// for a notification that the receiver may never accept: an intruder who can get his first
-    /// alert rejected must not delay the next ones with it.
+    /// Returns whether later notifications wait for this one. They don't wait for one that the
+    /// receiver may never accept, or an intruder could delay later alerts by getting the first one
+    /// rejected.
     pub(crate) fn is_awaited(&self) -> bool {
-        !self.is_held() && !self.was_rejected
+        !self.was_rejected
     }
 
     pub(crate) fn is_update(&self) -> bool {

@@ -153,7 +153,13 @@ impl World {
             Step::Failover(have_arrived) => self.fail_over(have_arrived),
             Step::Restore => {
                 self.fail_over(false);
-                self.state.decide_pending(PendingPolicy::Send);
+                self.state.dead_letter_pending();
+                let restored = self
+                    .state
+                    .notifications()
+                    .filter(|it| it.reason == Some(FailureReason::Restored));
+                let ids = Vec::from_iter(restored.map(|it| it.id.to_string()));
+                self.run("resend", &Vec::from_iter(ids.iter().map(String::as_str)));
             }
             Step::ResendDeadLetters => {
                 let ids = Vec::from_iter(self.state.notifications().map(|it| it.id.to_string()));

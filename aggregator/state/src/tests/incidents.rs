@@ -435,7 +435,8 @@ fn enqueued_reply_becomes_a_message_if_the_first_one_is_rejected() {
         "0s direct s/a@slack s/b@slack",
         &mut String::new(),
     );
-    assert_eq!(state.decide_pending(PendingPolicy::Send), 2);
+    assert_eq!(state.dead_letter_pending(), 2);
+    run(&mut state, "0s resend 1 2", &mut String::new());
 
     let mut sent = Vec::new();
     for lines in [

@@ -322,8 +322,8 @@ fn dead_letters_are_limited() {
     assert_eq!(state.imbalance(), 0);
 }
 
-/// A state with undelivered notifications continues as a new cluster. A restore first decides about
-/// them with a policy, and a recovery (`None`) does not.
+/// A state with undelivered notifications continues as a new cluster. A restore dead-letters them,
+/// and a recovery does not.
 ///
 /// `run` applies one line of a script at the time with which it begins. `direct` brings one alert
 /// for each word: `b@chat` is for a receiver that gets groups, and `s-1` to `s-4` are findings of
@@ -338,12 +338,7 @@ fn pending_notifications_of_previous_cluster_are_possible_duplicates() {
         action: "recover",
         sets_clock_back: false,
     };
-    for policy in [
-        None,
-        Some(PendingPolicy::Hold),
-        Some(PendingPolicy::Send),
-        Some(PendingPolicy::Discard),
-    ] {
+    for is_restore in [false, true] {
         let mut state = State::default();
         let mut output = String::new();
 
@@ -354,28 +349,46 @@ fn pending_notifications_of_previous_cluster_are_possible_duplicates() {
             "0s direct a b@chat s-1 s-2 s-3 s-4",
             &mut output,
         );
-        let decided_count = policy.map(|policy| state.decide_pending(policy));
+        if is_restore {
+            assert_eq!(state.dead_letter_pending(), 6);
+        }
         state.start_new_cluster(&new_cluster);
         run(&mut state, "100s tick", &mut output);
         assert_eq!(state.imbalance(), 0);
 
-        // The previous cluster may have sent them, so all notifications that are left have an
-        // unknown result. `Hold` holds all six, and `Discard` leaves none.
-        let rows: Vec<_> = state.outbox.iter().map(|(_, row)| row).collect();
-        assert!(
-            rows.iter().all(|row| row.result_unknown),
-            "{}",
-            state.render()
-        );
-        let (expected_left, expected_held) = match policy {
-            None | Some(PendingPolicy::Send) => (6, 0),
-            Some(PendingPolicy::Hold) => (6, 6),
-            Some(PendingPolicy::Discard) => (0, 0),
-        };
-        let held = rows.iter().filter(|row| row.is_held()).count();
-        assert_eq!((rows.len(), held), (expected_left, expected_held));
-
-        // Each policy reports that it has decided about all six.
-        assert_eq!(decided_count.unwrap_or(6), 6);
+        if is_restore {
+            assert_eq!((state.outbox_len(), state.dead_letters_len()), (0, 6));
+            assert_eq!(state.receivers_with_dead_letters(state.now()).count(), 6);
+            run(&mut state, "101s resend 1 2 3 4 5 6", &mut output);
+        }
+        let possible_duplicates = state.outbox.iter().filter(|(_, row)| row.result_unknown);
+        assert_eq!(possible_duplicates.count(), 6, "{}", state.render());
+        assert_eq!((state.outbox_len(), state.imbalance()), (6, 0));
     }
+}
+
+#[test]
+fn restored_dead_letters_are_never_evicted() {
+    let (mut state, mut output) = (State::default(), String::new());
+    let limit = crate::delivery::dead_letters::LETTERS_MAX;
+    let restored = limit + 3;
+    for id in 1..=restored {
+        run(&mut state, &format!("{id}s direct r{id}"), &mut output);
+    }
+    assert_eq!(state.dead_letter_pending(), restored);
+
+    // Later failures still get the whole limit, and evict only each other.
+    for id in restored + 1..=restored + limit + 1 {
+        run(&mut state, &format!("{id}s direct r{id}"), &mut output);
+        run(&mut state, &format!("{id}s claim {id}"), &mut output);
+        run(&mut state, &format!("{id}s rejected {id}/1"), &mut output);
+    }
+
+    let kept = state
+        .notifications()
+        .filter(|it| it.reason == Some(FailureReason::Restored));
+    assert_eq!(kept.count(), restored);
+    assert_eq!(state.dead_letters_len(), restored + limit);
+    assert_eq!(state.counters().dead_letters_evicted, 1);
+    assert_eq!(state.imbalance(), 0);
 }

@@ -1,4 +1,4 @@
-//! `receiver add`, `remove`, `list`, `test`, `retry`, `set-aside` and `resend`.
+//! `receiver add`, `remove`, `list` and `test`.
 
 mod add;
 mod draft;
@@ -6,7 +6,7 @@ mod remove;
 
 use anyhow::bail;
 use clap::Subcommand;
-use tiercel_rest::{Empty, Receiver, ReceiverTest, Receivers, ResendAlerts, Resent};
+use tiercel_rest::{Empty, Receiver, ReceiverTest, Receivers};
 
 use crate::client::{Client, segment};
 use crate::output::{Output, optional};
@@ -30,24 +30,6 @@ pub(crate) enum ReceiverCommand {
         /// Name of the receiver.
         name: String,
     },
-    /// Send pending notifications now, without waiting for the next attempt.
-    Retry {
-        /// Name of the receiver.
-        name: String,
-    },
-    /// List the alerts that an archive has rejected, and that were not sent again.
-    SetAside {
-        /// Name of the archive.
-        name: String,
-    },
-    /// Send alerts of the history to an archive again, after it has rejected them.
-    Resend {
-        /// Name of the archive.
-        name: String,
-        /// IDs of the alerts, as in the log and in `alerts list --ids`. Default: all that are set
-        /// aside.
-        alerts: Vec<String>,
-    },
 }
 
 pub(crate) async fn run(
@@ -60,9 +42,6 @@ pub(crate) async fn run(
         ReceiverCommand::Remove { name } => remove::remove(client, name, output).await,
         ReceiverCommand::List => list(client, output).await,
         ReceiverCommand::Test { name } => test(client, name, output).await,
-        ReceiverCommand::Retry { name } => retry(client, name, output).await,
-        ReceiverCommand::SetAside { name } => list_set_aside(client, name, output).await,
-        ReceiverCommand::Resend { name, alerts } => resend(client, name, alerts, output).await,
     }
 }
 
@@ -102,51 +81,6 @@ async fn test(client: &Client, name: &str, output: &mut Output) -> anyhow::Resul
         ))?;
     }
     Ok(())
-}
-
-/// Sends pending notifications now.
-async fn retry(client: &Client, name: &str, output: &mut Output) -> anyhow::Result<()> {
-    let response: Resent = client
-        .post(&format!("{RECEIVERS}/{}/retry", segment(name)), &Empty {})
-        .await?;
-    output.document(&response, |response| {
-        vec![format!("retrying {} notifications", response.resent)]
-    })
-}
-
-/// Lists the IDs of the alerts that are set aside for an archive.
-async fn list_set_aside(client: &Client, name: &str, output: &mut Output) -> anyhow::Result<()> {
-    let found: Receivers = client.get(RECEIVERS, &[]).await?;
-    let Some(archive) = found.receivers.iter().find(|known| known.name == name) else {
-        bail!("no archive `{name}`; `tiercelctl receiver list` shows the names");
-    };
-
-    let table = |ids: &[String]| {
-        let mut table = Table::new(&["ALERT"]);
-        for id in ids {
-            table.row(&[id]);
-        }
-        table
-    };
-    output.list(&archive.set_aside, table, "no alerts are set aside")
-}
-
-/// Sends alerts of the history to an archive again.
-async fn resend(
-    client: &Client,
-    name: &str,
-    alerts: &[String],
-    output: &mut Output,
-) -> anyhow::Result<()> {
-    let request = ResendAlerts {
-        alerts: alerts.to_vec(),
-    };
-    let response: Resent = client
-        .post(&format!("{RECEIVERS}/{}/resend", segment(name)), &request)
-        .await?;
-    output.document(&response, |response| {
-        vec![format!("sent {} alerts", response.resent)]
-    })
 }
 
 fn table(receivers: &[Receiver]) -> Table {

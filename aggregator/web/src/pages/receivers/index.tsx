@@ -3,18 +3,13 @@ import { useState } from "preact/hooks";
 import { change } from "../../api/client";
 import { useData } from "../../api/data";
 import { missingPermission } from "../../api/session";
-import type {
-  Notification,
-  Notifications,
-  Receiver,
-  Receivers,
-  ReceiverTest,
-} from "../../api/types";
+import type { Notifications, Receiver, Receivers, ReceiverTest } from "../../api/types";
 import { Loaded } from "../../components/states";
 import { Strip } from "../../components/strip";
 import { age, count, moment, plural, visible } from "../../format";
 import { href, link, path } from "../../url";
 import { ConfigVersions } from "./config-versions";
+import { DeadLetters, resend } from "./dead-letters";
 import { RouteTest } from "./route-test";
 import { Routes } from "./routes";
 import { isFailing } from "./state";
@@ -194,7 +189,7 @@ function TestResult({ test }: { test: ReceiverTest | "running" }) {
  */
 function ReceiverDetails({ receiver }: { receiver: Receiver }) {
   const pending = useData<Notifications>(
-    `/v1/notifications?receiver=${encodeURIComponent(receiver.name)}&state=pending`,
+    `/v1/notifications?receiver=${encodeURIComponent(receiver.name)}`,
     REFRESH_MS,
   );
   const { local_attempts, last_error, last_error_at } = receiver;
@@ -217,12 +212,15 @@ function ReceiverDetails({ receiver }: { receiver: Receiver }) {
             <code>{visible(last_error)}</code>
           </p>
         )}
-        {pending.value?.notifications.slice(0, 5).map((notification) => (
-          <p key={notification.id}>
-            {visible(notification.about)}{" "}
-            <span class="dim">{`${plural(notification.attempts, "attempt")}, next ${moment(notification.at)}`}</span>
-          </p>
-        ))}
+        {pending.value?.notifications
+          .filter(({ state }) => state === "pending")
+          .slice(0, 5)
+          .map((notification) => (
+            <p key={notification.id}>
+              {visible(notification.about)}{" "}
+              <span class="dim">{`${plural(notification.attempts, "attempt")}, next ${moment(notification.at)}`}</span>
+            </p>
+          ))}
         {isFailing(receiver) && (
           <>
             <p class="quiet">
@@ -234,92 +232,13 @@ function ReceiverDetails({ receiver }: { receiver: Receiver }) {
               class="main"
               disabled={denied !== undefined}
               title={denied}
-              onClick={() =>
-                change("retry the notifications", "POST", `${pathOf(receiver)}/retry`, {})
-              }
+              onClick={() => resend({ receiver: receiver.name })}
             >
-              Retry now
+              Retry now and resend dead letters
             </button>
           </>
         )}
       </div>
     </div>
-  );
-}
-
-const resend = (selection: object) =>
-  change("resend notifications", "POST", "/v1/notifications/resend", selection);
-
-/** One failed notification. `denied` says why the user may not resend it, if that is so. */
-function DeadLetter({ notification }: { notification: Notification }) {
-  const denied = missingPermission("manage_notifications");
-
-  return (
-    <tr>
-      <td class="quiet" title={notification.at}>
-        {moment(notification.at)}
-      </td>
-      <td class="only-wide">{visible(notification.receiver)}</td>
-      <td>
-        {visible(notification.about)}
-        <code>{visible(notification.error ?? notification.reason ?? "")}</code>
-      </td>
-      <td class="num only-wide">{notification.attempts}</td>
-      <td class="num">
-        <button
-          type="button"
-          class="link"
-          disabled={denied !== undefined}
-          title={denied}
-          onClick={() => resend({ ids: [notification.id] })}
-        >
-          Resend
-        </button>
-      </td>
-    </tr>
-  );
-}
-
-function DeadLetters() {
-  const failed = useData<Notifications>("/v1/notifications?state=failed", REFRESH_MS);
-  const denied = missingPermission("manage_notifications");
-
-  return (
-    <section class="dead-letters">
-      <h2>
-        Dead letters <span class="dim">failed notifications that can be resent</span>
-        {(failed.value?.total ?? 0) > 1 && !denied && (
-          <button type="button" class="link" onClick={() => resend({ all: true })}>
-            Resend all
-          </button>
-        )}
-      </h2>
-      <Loaded data={failed}>
-        {({ notifications }) =>
-          notifications.length === 0 ? (
-            <p class="quiet">No failed notifications.</p>
-          ) : (
-            <table>
-              <thead>
-                <tr>
-                  <th class="failed">Failed</th>
-                  <th class="receiver only-wide">Receiver</th>
-                  <th>Subject and last error</th>
-                  <th class="num attempts only-wide">Attempts</th>
-                  <th class="action">
-                    <span class="vh">Action</span>
-                  </th>
-                </tr>
-              </thead>
-              <tbody>
-                {notifications.slice(0, 100).map((notification) => (
-                  <DeadLetter key={notification.id} notification={notification} />
-                ))}
-              </tbody>
-            </table>
-          )
-        }
-      </Loaded>
-    </section>
   );
 }

@@ -1,0 +1,98 @@
+//! Listing, resending and discarding dead letters.
+
+use tiercel_state::{ArchiveCursor, ArchivedBatch};
+
+use super::*;
+
+/// Starts a server with two dead letters: notification 1 for `audit`, from a restore, and an alert
+/// rejected by the `logs` archive, which is no longer configured.
+fn server() -> TestServer {
+    let server = TestServer::with_alerts(1);
+    server.cluster.admit(1);
+    let batch = ArchivedBatch {
+        receiver: "logs".into(),
+        after: None,
+        through: ArchiveCursor::default(),
+        archived: 0,
+        rejected: vec![testing::alert_id(1)],
+    };
+
+    let mut state = server.cluster.state.lock().unwrap();
+    state.dead_letter_pending();
+    state.apply(Command::AdvanceArchive { at: NOW, batch });
+    drop(state);
+    server
+}
+
+pub(super) async fn post(server: &TestServer, action: &str, body: Value) -> (StatusCode, Value) {
+    let url = format!("{}/api/v1/dead-letters/{action}", server.url);
+    answer(server.admin().post(url).json(&body)).await
+}
+
+async fn listed_receivers(server: &TestServer, query: &str) -> Vec<Value> {
+    let (_, list) = server.get(&format!("/api/v1/dead-letters?{query}")).await;
+    let letters = list["dead_letters"].as_array().unwrap();
+    letters.iter().map(|it| it["receiver"].clone()).collect()
+}
+
+#[tokio::test]
+async fn one_list_has_notifications_and_archive_alerts() {
+    let server = server();
+
+    assert_eq!(listed_receivers(&server, "").await, ["audit", "logs"]);
+    assert_eq!(
+        listed_receivers(&server, "reason=restored").await,
+        ["audit"]
+    );
+    assert_eq!(listed_receivers(&server, "receiver=logs").await, ["logs"]);
+    assert_eq!(server.get("/api/v1/notifications").await.1["total"], 0);
+}
+
+#[tokio::test]
+async fn what_cannot_be_resent_stays_and_blocks_nothing_else() {
+    let server = server();
+
+    let (_, response) = post(&server, "resend", json!({"all": true})).await;
+
+    assert_eq!(
+        response["error"]["message"],
+        "resent 1 of 2: archive `logs` is unavailable or no longer configured"
+    );
+    assert_eq!(listed_receivers(&server, "").await, ["logs"]);
+    assert_eq!(server.get("/api/v1/notifications").await.1["total"], 1);
+}
+
+#[tokio::test]
+async fn discard_removes_only_the_selection_and_is_audited() {
+    let server = server();
+
+    let (_, response) = post(&server, "discard", json!({"ids": ["1"]})).await;
+    assert_eq!(response, json!({"discarded": 1}));
+    assert_eq!(listed_receivers(&server, "").await, ["logs"]);
+
+    let alert = testing::alert_id(1).to_string();
+    post(&server, "discard", json!({"ids": [alert]})).await;
+    assert!(listed_receivers(&server, "").await.is_empty());
+
+    let (_, audit) = server.get("/api/v1/audit?by=admin").await;
+    assert_eq!(audit["entries"][0]["action"], "discard dead letters");
+    assert_eq!(server.get("/api/v1/notifications").await.1["total"], 0);
+}
+
+#[tokio::test]
+async fn invalid_selection_changes_nothing() {
+    let server = server();
+
+    for action in ["resend", "discard"] {
+        for (selection, expected) in [
+            (json!({}), StatusCode::BAD_REQUEST),
+            (json!({"reason": "lost"}), StatusCode::BAD_REQUEST),
+            (json!({"ids": ["1", "7"]}), StatusCode::NOT_FOUND),
+            (json!({"receiver": "adit"}), StatusCode::NOT_FOUND),
+        ] {
+            let (status, response) = post(&server, action, selection).await;
+            assert_eq!(status, expected, "{action}: {response}");
+        }
+    }
+    assert_eq!(listed_receivers(&server, "").await, ["audit", "logs"]);
+}

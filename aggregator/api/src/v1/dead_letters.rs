@@ -1,0 +1,324 @@
+//! `/api/v1/dead-letters`: listing, resending and discarding undeliverable data.
+//!
+//! A dead-lettered notification is stored whole, and goes back into the outbox. An archive has a
+//! cursor instead of an outbox, so its dead letters are alert IDs. The member that handles the
+//! request reads those alerts from its history and sends them itself.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context as _, bail, ensure};
+use axum::extract::State;
+use schemars::JsonSchema;
+use serde::Deserialize;
+use tiercel_alert::Text;
+use tiercel_notify::store_out_of_order;
+use tiercel_proto::AlertId;
+use tiercel_rest::{self as rest, DeadLetterSelection, FailureReason};
+use tiercel_state::{NotificationId, NotificationInfo, UserAction};
+
+use crate::auth::Principal;
+use crate::resources::audit::apply_user_action;
+use crate::resources::{alerts, to_rest};
+use crate::server::extract::{Json, UrlQuery};
+use crate::{Api, ApiError};
+
+/// Limit for the dead letters in a response, and for the IDs in a request.
+const LISTED_MAX: usize = 1_000;
+
+/// How long a request keeps sending alerts to archives. Clients and proxies wait for about a minute.
+const RESEND_TIMEOUT: Duration = Duration::from_secs(20);
+
+#[derive(Debug, Default, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct ListQuery {
+    /// Only this receiver's dead letters.
+    receiver: Option<String>,
+    /// Only dead letters with this reason.
+    #[schemars(with = "Option<String>", extend("enum" = FailureReason::NAMES))]
+    reason: Option<FailureReason>,
+}
+
+/// The selected dead letters of one receiver.
+#[derive(Default)]
+struct Letters {
+    notifications: Vec<NotificationInfo>,
+    alerts: Vec<AlertId>,
+}
+
+impl Letters {
+    fn len(&self) -> usize {
+        self.notifications.len() + self.alerts.len()
+    }
+
+    fn notification_ids(&self) -> Vec<NotificationId> {
+        self.notifications.iter().map(|info| info.id).collect()
+    }
+
+    fn describe(&self, receiver: &str) -> impl Iterator<Item = rest::DeadLetter> {
+        let notifications = self.notifications.iter().map(|info| rest::DeadLetter {
+            id: info.id.to_string(),
+            receiver: receiver.to_owned(),
+            reason: info.reason.map(to_rest::failure_reason).unwrap_or_default(),
+            notification: Some(to_rest::notification(info)),
+        });
+        let alerts = self.alerts.iter().map(|id| rest::DeadLetter {
+            id: id.to_string(),
+            receiver: receiver.to_owned(),
+            reason: FailureReason::Rejected,
+            notification: None,
+        });
+        notifications.chain(alerts)
+    }
+}
+
+/// Dead letters by receiver.
+type Selected = BTreeMap<Text, Letters>;
+
+/// Lists dead letters.
+pub(crate) async fn list(
+    State(api): State<Arc<Api>>,
+    UrlQuery(ListQuery { receiver, reason }): UrlQuery<ListQuery>,
+) -> Result<Json<rest::DeadLetters>, ApiError> {
+    let selection = DeadLetterSelection {
+        ids: Vec::new(),
+        receiver,
+        reason,
+        all: true,
+    };
+    let selected = select(&api, &selection)?;
+
+    Ok(Json(rest::DeadLetters {
+        dead_letters: describe(&selected).take(LISTED_MAX).collect(),
+        total: selected.values().map(Letters::len).sum(),
+    }))
+}
+
+/// Resends dead letters. Those that fail again remain dead letters.
+pub(crate) async fn resend(
+    State(api): State<Arc<Api>>,
+    principal: Principal,
+    Json(selection): Json<DeadLetterSelection>,
+) -> Result<Json<rest::Resent>, ApiError> {
+    api.operations.catch_up().await?;
+    let mut selected = select(&api, &selection)?;
+    add_named_alerts(&api, &selection, &mut selected);
+    require_ids(&selection, &selected)?;
+
+    let mut response = rest::Resent::default();
+    if selection.ids.is_empty() && selection.reason.is_none() {
+        response.retried = retry_pending(&api, &principal, selection.receiver.as_deref()).await?;
+    }
+
+    let ids = Vec::from_iter(selected.values().flat_map(Letters::notification_ids));
+    if !ids.is_empty() {
+        response.resent = ids.len();
+        apply_user_action(&api, &principal, UserAction::Resend { ids }).await?;
+    }
+
+    let deadline = Instant::now() + RESEND_TIMEOUT;
+    let mut first_failure = None;
+    for (receiver, letters) in &selected {
+        let author = principal.confirmed_author(&api)?;
+        let mut accepted = Vec::new();
+        for id in &letters.alerts {
+            match send_to_archive(&api, &principal, receiver, *id, deadline).await {
+                Ok(()) => accepted.push(*id),
+                Err(error) => first_failure = first_failure.or(Some(error)),
+            }
+        }
+
+        if !accepted.is_empty() {
+            response.resent += accepted.len();
+            let action = UserAction::ResentToArchive {
+                receiver: receiver.clone(),
+                alerts: accepted,
+            };
+            api.view.apply_user_action(author, action).await??;
+        }
+    }
+
+    let Some(failure) = first_failure else {
+        return Ok(Json(response));
+    };
+    let total: usize = selected.values().map(Letters::len).sum();
+    Err(ApiError::Rejected {
+        message: format!("resent {} of {total}: {failure}", response.resent),
+        hint: "fix the cause and resend the rest, or discard them".to_owned(),
+    })
+}
+
+/// Discards dead letters. Their alerts stay in the history.
+pub(crate) async fn discard(
+    State(api): State<Arc<Api>>,
+    principal: Principal,
+    Json(selection): Json<DeadLetterSelection>,
+) -> Result<Json<rest::Discarded>, ApiError> {
+    api.operations.catch_up().await?;
+    let selected = select(&api, &selection)?;
+    require_ids(&selection, &selected)?;
+
+    let discarded = selected.values().map(Letters::len).sum();
+    for (receiver, letters) in selected {
+        let action = UserAction::Discard {
+            receiver,
+            notifications: letters.notification_ids(),
+            alerts: letters.alerts,
+        };
+        apply_user_action(&api, &principal, action).await?;
+    }
+    Ok(Json(rest::Discarded { discarded }))
+}
+
+fn describe(selected: &Selected) -> impl Iterator<Item = rest::DeadLetter> {
+    selected
+        .iter()
+        .flat_map(|(receiver, letters)| letters.describe(receiver))
+}
+
+fn validate(selection: &DeadLetterSelection) -> Result<(), ApiError> {
+    let DeadLetterSelection {
+        ids,
+        receiver,
+        reason,
+        all,
+    } = selection;
+    if ids.is_empty() && receiver.is_none() && reason.is_none() && !all {
+        let hint = "set ids, receiver, reason, or all: true";
+        return Err(ApiError::parameter("body", "selects nothing", hint));
+    }
+    if ids.len() > LISTED_MAX {
+        let hint = format!("at most {LISTED_MAX} IDs");
+        return Err(ApiError::parameter("ids", "too many", hint));
+    }
+    if let Some(FailureReason::Unknown(_)) = reason {
+        let hint = format!("one of {}", FailureReason::NAMES.join(", "));
+        return Err(ApiError::parameter("reason", "unknown value", hint));
+    }
+    Ok(())
+}
+
+fn select(api: &Api, selection: &DeadLetterSelection) -> Result<Selected, ApiError> {
+    validate(selection)?;
+
+    let ids = BTreeSet::from_iter(&selection.ids);
+    let matches = |id: &dyn ToString, receiver: &str, reason: FailureReason| {
+        selection.receiver.as_ref().is_none_or(|it| it == receiver)
+            && selection.reason.as_ref().is_none_or(|it| *it == reason)
+            && (ids.is_empty() || ids.contains(&id.to_string()))
+    };
+
+    let mut selected = Selected::new();
+    api.view.read(&mut |state| {
+        for info in state.notifications() {
+            let reason = info.reason.map(to_rest::failure_reason);
+            if reason.is_some_and(|reason| matches(&info.id, &info.receiver, reason)) {
+                let letters = selected.entry(info.receiver.clone()).or_default();
+                letters.notifications.push(info);
+            }
+        }
+        for (archive, id) in state.archives().dead_letters() {
+            if matches(&id, archive, FailureReason::Rejected) {
+                selected.entry(archive.clone()).or_default().alerts.push(id);
+            }
+        }
+    });
+
+    // A misspelled name must not look like success. A removed receiver can still have dead letters.
+    if let Some(name) = &selection.receiver
+        && selected.is_empty()
+        && !is_configured(api, name)
+    {
+        return Err(ApiError::NotFound {
+            message: format!("no receiver `{name}`"),
+            hint: "`tiercelctl receiver list` shows the receivers",
+        });
+    }
+    Ok(selected)
+}
+
+fn is_configured(api: &Api, name: &str) -> bool {
+    let receivers = &api.config.get().receivers;
+    receivers.get(name).is_some()
+        || receivers.archive(name).is_some()
+        || receivers.is_unavailable(name)
+}
+
+/// Selects the alerts that a request names for an archive, even if their dead letters were evicted.
+fn add_named_alerts(api: &Api, selection: &DeadLetterSelection, selected: &mut Selected) {
+    let alerts = Vec::from_iter(selection.ids.iter().filter_map(|id| id.parse().ok()));
+    if let Some(name) = selection.receiver.as_deref()
+        && api.config.get().receivers.archive(name).is_some()
+        && selection.reason.is_none()
+        && !alerts.is_empty()
+    {
+        selected.entry(name.into()).or_default().alerts = alerts;
+    }
+}
+
+/// Fails if a requested ID wasn't found, so that a typo changes nothing.
+fn require_ids(selection: &DeadLetterSelection, selected: &Selected) -> Result<(), ApiError> {
+    let found = BTreeSet::from_iter(describe(selected).map(|letter| letter.id));
+    match selection.ids.iter().find(|id| !found.contains(*id)) {
+        Some(id) => Err(ApiError::NotFound {
+            message: format!("no dead letter `{id}`"),
+            hint: "`tiercelctl dead-letters list` shows the IDs",
+        }),
+        None => Ok(()),
+    }
+}
+
+/// Ends the retry delay of one receiver, or of all. Returns the number of notifications affected.
+async fn retry_pending(
+    api: &Api,
+    principal: &Principal,
+    receiver: Option<&str>,
+) -> Result<u64, ApiError> {
+    let mut backlogs = Vec::new();
+    api.view.read(&mut |state| backlogs = state.backlogs());
+    backlogs.retain(|backlog| receiver.is_none_or(|name| *name == *backlog.receiver));
+
+    let mut retried = 0;
+    for backlog in backlogs {
+        // The state rejects the action if the notifications have been sent in the meantime.
+        let author = principal.confirmed_author(api)?;
+        let action = UserAction::RetryNow {
+            receiver: backlog.receiver,
+        };
+        if api.view.apply_user_action(author, action).await?.is_ok() {
+            retried += backlog.pending;
+        }
+    }
+    Ok(retried)
+}
+
+async fn send_to_archive(
+    api: &Api,
+    principal: &Principal,
+    name: &str,
+    id: AlertId,
+    deadline: Instant,
+) -> anyhow::Result<()> {
+    ensure!(Instant::now() < deadline, "timed out sending to `{name}`");
+    let config = api.config.get();
+    let Some(archive) = config.receivers.archive(name) else {
+        bail!("archive `{name}` is unavailable or no longer configured");
+    };
+
+    let alert = alerts::by_id(api, principal, &id.to_string())
+        .await?
+        .into_archive_alert()
+        .with_context(|| format!("alert {id} is damaged"))?;
+    ensure!(
+        archive.selects(&alert),
+        "the matchers of `{name}` exclude {id}"
+    );
+
+    let reason = match store_out_of_order(&**archive, &alert).await {
+        Ok(None) => return Ok(()),
+        Ok(Some(rejected)) => rejected.reason,
+        Err(error) => error.to_string(),
+    };
+    bail!("`{name}` did not accept alert {id}: {reason}")
+}

@@ -1,0 +1,104 @@
+/** Undeliverable notifications and archive alerts, with actions to resend or discard them. */
+import { change } from "../../api/client";
+import { useData } from "../../api/data";
+import { missingPermission } from "../../api/session";
+import type { DeadLetter, DeadLetters as List } from "../../api/types";
+import { Loaded } from "../../components/states";
+import { count, moment, plural, visible } from "../../format";
+import { href } from "../../url";
+
+const REFRESH_MS = 10_000;
+const SHOWN_MAX = 100;
+
+type Selection = { all: true } | { receiver: string; ids?: string[] };
+
+export const resend = (selection: Selection) =>
+  change("resend dead letters", "POST", "/v1/dead-letters/resend", selection);
+
+export function DeadLetters() {
+  const list = useData<List>("/v1/dead-letters", REFRESH_MS);
+  const total = list.value?.total ?? 0;
+
+  return (
+    <section class="dead-letters">
+      <h2>
+        Dead letters <span class="dim">no longer retried</span>
+        {total > 1 && <Actions selection={{ all: true }} size={total} />}
+      </h2>
+      <Loaded data={list}>
+        {({ dead_letters }) =>
+          total === 0 ? (
+            <p class="quiet">No dead letters.</p>
+          ) : (
+            <table>
+              <thead>
+                <tr>
+                  <th class="failed">Failed</th>
+                  <th class="receiver only-wide">Receiver</th>
+                  <th>Subject and last error</th>
+                  <th class="num attempts only-wide">Attempts</th>
+                  <th class="action">
+                    <span class="vh">Action</span>
+                  </th>
+                </tr>
+              </thead>
+              <tbody>
+                {dead_letters.slice(0, SHOWN_MAX).map((letter) => (
+                  <Row key={`${letter.receiver}/${letter.id}`} letter={letter} />
+                ))}
+              </tbody>
+            </table>
+          )
+        }
+      </Loaded>
+      {total > SHOWN_MAX && <p class="quiet">{count(total - SHOWN_MAX)} more not shown.</p>}
+    </section>
+  );
+}
+
+function Row({ letter: { id, receiver, reason, notification } }: { letter: DeadLetter }) {
+  return (
+    <tr>
+      <td class="quiet" title={notification?.at}>
+        {notification && moment(notification.at)}
+      </td>
+      <td class="only-wide">{visible(receiver)}</td>
+      <td>
+        {notification ? (
+          visible(notification.about)
+        ) : (
+          <a href={href(`/alerts/${id}`)}>Alert {id}</a>
+        )}
+        <code>{visible(notification?.error ?? reason)}</code>
+      </td>
+      <td class="num only-wide">{notification?.attempts}</td>
+      <td class="num">
+        <Actions selection={{ receiver, ids: [id] }} size={1} />
+      </td>
+    </tr>
+  );
+}
+
+function Actions({ selection, size }: { selection: Selection; size: number }) {
+  const denied = missingPermission("manage_notifications");
+  const button = (label: string, onClick: () => void) => (
+    <button
+      type="button"
+      class="link"
+      disabled={denied !== undefined}
+      title={denied}
+      onClick={onClick}
+    >
+      {"all" in selection ? `${label} all` : label}
+    </button>
+  );
+  const discard = () =>
+    confirm(`Discard ${plural(size, "dead letter")}? This cannot be undone.`) &&
+    change("discard dead letters", "POST", "/v1/dead-letters/discard", selection);
+
+  return (
+    <>
+      {button("Resend", () => resend(selection))} {button("Discard", discard)}
+    </>
+  );
+}
