@@ -59,7 +59,7 @@ enum Command {
     /// Suspend or resume response on all nodes.
     #[command(subcommand)]
     Response(response::ResponseCommand),
-    /// List, show, add, remove and revoke agents.
+    /// List, show, add and remove agents.
     #[command(subcommand, alias = "agent")]
     Agents(agents::AgentsCommand),
     /// Search, show and follow alerts.
@@ -71,9 +71,8 @@ enum Command {
     /// Add, remove, list and test receivers.
     #[command(subcommand, alias = "receivers")]
     Receiver(receivers::ReceiverCommand),
-    /// Revoke client certificates.
-    #[command(subcommand, alias = "client")]
-    Clients(revocations::ClientsCommand),
+    /// Revoke all certificates of an agent, a client or a former member, and close their connections.
+    Revoke(revocations::RevokeArguments),
     /// List the agents, clients and members whose certificates were revoked.
     Revocations,
     /// Show the rules of the agents, and distribute new ones.
@@ -127,9 +126,7 @@ impl Cli {
             Command::Response(command) => response::run(&client()?, command, output).await,
             Command::Agents(command) => agents::run(&client()?, command, output).await,
             Command::Alerts(command) => alerts::run(&client()?, command, output).await,
-            Command::Clients(revocations::ClientsCommand::Revoke(arguments)) => {
-                revocations::revoke_client(&client()?, arguments).await
-            }
+            Command::Revoke(arguments) => revocations::revoke(&client()?, arguments).await,
             Command::Revocations => revocations::list(&client()?, output).await,
             Command::Cluster(command) => cluster::run(connection, command, output).await,
             Command::Receiver(command) => receivers::run(&client()?, command, output).await,

@@ -100,7 +100,7 @@ test_revoked_node() {
   start_agent node-3
 
   # The running agent tries to join again by itself.
-  compromised=node-3 follow chart 'agents revoke'
+  compromised=node-3 follow chart 'revoke agent'
   expect in_stand_in "grep 'node is not known to be newer' /tmp/log"
   expect is_disconnected node-3
   kill_agent

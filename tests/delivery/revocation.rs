@@ -149,9 +149,9 @@ fn revoked_agent_is_shut_out_of_every_member_until_it_joins_with_a_new_token() {
     }
 
     // A mistyped name is refused. Revoking `web` shuts out the thieves and the real node.
-    fleet.expect("! tiercelctl agents revoke wbe", "use --force");
+    fleet.expect("! tiercelctl revoke agent wbe", "use --force");
     fleet.expect(
-        "tiercelctl agents revoke web --reason 'found a miner'",
+        "tiercelctl revoke agent web --reason 'found a miner'",
         "revoked",
     );
     thieves
@@ -210,9 +210,9 @@ fn revoked_agent_is_shut_out_of_every_member_until_it_joins_with_a_new_token() {
 fn revoked_client_loses_its_open_stream_and_all_members() {
     let fleet = Fleet::start("revoke-client");
     let eve = "TIERCEL_CERT=pki/client-eve.pem TIERCEL_KEY=pki/client-eve.key tiercelctl";
-    fleet.expect("! tiercelctl clients revoke eve", "use --force");
+    fleet.expect("! tiercelctl revoke client eve", "use --force");
     fleet.expect(&format!("{eve} agents token create"), "join");
-    let revoke = "tiercelctl clients revoke eve";
+    let revoke = "tiercelctl revoke client eve";
     let event = r#"{"event": {"rule": "Forged", "priority": "Critical", "output": "o", "source": "syscall"}}"#;
     let post = "curl -sS --cacert pki/ca.pem --cert pki/client-eve.pem --key pki/client-eve.key -X POST -T - \
                 -H content-type:application/json https://$server/api/v1/events/add";
@@ -237,12 +237,12 @@ fn revoked_client_loses_its_open_stream_and_all_members() {
 fn removed_member_is_revoked_and_cannot_ask_the_others_anything() {
     let mut fleet = Fleet::start("revoke-member");
     fleet.expect(
-        "! tiercelctl cluster revoke aggregator-3",
+        "! tiercelctl revoke aggregator aggregator-3",
         "remove or replace it first",
     );
     fleet.cluster.node_mut(2).kill().unwrap();
     fleet.expect("tiercelctl cluster remove aggregator-3", "removed node 3");
-    fleet.expect("! tiercelctl cluster revoke agregator-3", "use --force");
+    fleet.expect("! tiercelctl revoke aggregator agregator-3", "use --force");
     let ask = "raft=$(tiercelctl cluster status | awk '$2 == \"aggregator-2\" { print $5 }'); \
                curl -si --http2 --cacert pki/ca.pem --cert pki/*aggregator-3.pem --key pki/*aggregator-3.key -X POST \
                -H content-type:application/grpc https://$raft/tiercel.v1.Raft/PeerInfo | tr -d '\\r'";
@@ -251,7 +251,7 @@ fn removed_member_is_revoked_and_cannot_ask_the_others_anything() {
         "grpc-message",
     );
     fleet.expect(
-        "tiercelctl cluster revoke aggregator-3 --reason stolen; tiercelctl revocations",
+        "tiercelctl revoke aggregator aggregator-3 --reason stolen; tiercelctl revocations",
         "stolen",
     );
     fleet.expect(ask, "revoked");

@@ -11,7 +11,7 @@ use serde_json::{Map, Value};
 use crate::auth::Permission::{
     Acknowledge, AddAlerts, Backup, FinalizeUpgrade, ManageAgents, ManageConfig, ManageMembers,
     ManageNotifications, ManageOwnAccount, ManageRules, ManageUsers, Public, Read, Respond,
-    SearchActivity, Silence,
+    RevokeCertificates, SearchActivity, Silence,
 };
 use crate::compat::{events, pagerduty, silences};
 use crate::server::assets::{self, no_route};
@@ -301,13 +301,6 @@ fn agents() -> Vec<Endpoint> {
             agents::remove,
         ),
         route(
-            POST,
-            "/agents/{name}/revoke",
-            "Revoke agent",
-            ManageAgents,
-            revocations::revoke_agent,
-        ),
-        route(
             GET,
             "/agent-tokens",
             "List agent tokens",
@@ -385,17 +378,10 @@ fn cluster() -> Vec<Endpoint> {
         ),
         route(
             POST,
-            "/aggregators/{name}/revoke",
-            "Revoke member",
-            ManageMembers,
-            revocations::revoke_member,
-        ),
-        route(
-            POST,
-            "/clients/{name}/revoke",
-            "Revoke client",
-            ManageUsers,
-            revocations::revoke_client,
+            "/revocations",
+            "Revoke certificates",
+            RevokeCertificates,
+            revocations::revoke,
         ),
         route(
             GET,

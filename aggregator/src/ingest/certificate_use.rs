@@ -120,7 +120,7 @@ impl Uses {
         if self.returns >= RETURNS_MIN && self.fault.is_none() {
             let reason = format!(
                 "two machines use its certificate at the same time, from {} and {}; if its key is stolen, run \
-                 `tiercelctl agents revoke`",
+                 `tiercelctl revoke agent`",
                 previous.0, latest.0
             );
             self.fault = Some(Component {

@@ -8,7 +8,6 @@ use tiercel_rest::{
     NewAgentToken, TokenAdded,
 };
 
-use super::revocations::{RevokeArguments, revoke_agent};
 use crate::client::{Client, query, segment};
 use crate::output::{Output, message, optional};
 use crate::table::Table;
@@ -38,8 +37,6 @@ pub(crate) enum AgentsCommand {
         #[arg(required = true)]
         names: Vec<String>,
     },
-    /// Revoke all certificates of an agent, also for open connections and renewals.
-    Revoke(RevokeArguments),
     /// Manage the tokens with which hosts join as agents.
     #[command(subcommand, alias = "tokens")]
     Token(AgentTokenCommand),
@@ -75,7 +72,6 @@ pub(crate) async fn run(
         AgentsCommand::List { state } => list(client, state.as_deref(), output).await,
         AgentsCommand::Show { name } => show(client, name, output).await,
         AgentsCommand::Remove { names } => remove(client, names, output).await,
-        AgentsCommand::Revoke(arguments) => revoke_agent(client, arguments).await,
         AgentsCommand::Token(command) => run_token(client, command, output).await,
     }
 }

@@ -1,20 +1,25 @@
-//! `agents revoke`, `clients revoke`, `cluster revoke` and `revocations`.
+//! `revoke` and `revocations`.
 
-use clap::{Args, Subcommand};
-use tiercel_rest::{Empty, NewRevocation, Revocation, Revocations};
+use clap::{Args, ValueEnum};
+use tiercel_rest::{CertificateRole, Empty, NewRevocation, Revocation, Revocations};
 
-use crate::client::{Client, segment};
+use crate::client::Client;
 use crate::output::{Output, message};
 use crate::table::Table;
 
-#[derive(Debug, Subcommand)]
-pub(crate) enum ClientsCommand {
-    /// Revoke all certificates of a client, also for open connections.
-    Revoke(RevokeArguments),
+const REVOCATIONS: &str = "/api/v1/revocations";
+
+#[derive(Debug, Clone, Copy, ValueEnum)]
+enum Role {
+    Agent,
+    Aggregator,
+    Client,
 }
 
 #[derive(Debug, Args)]
 pub(crate) struct RevokeArguments {
+    /// Role in the certificates. Remove an aggregator from the cluster first.
+    role: Role,
     /// Name in the certificates.
     name: String,
     /// For the audit log.
@@ -25,53 +30,37 @@ pub(crate) struct RevokeArguments {
     force: bool,
 }
 
-pub(crate) async fn revoke_agent(
-    client: &Client,
-    arguments: &RevokeArguments,
-) -> anyhow::Result<()> {
-    let hint = "the node can join again with a new token, or in Kubernetes as a new node; revoke \
-                the tokens that it had, which still admit other names";
-    revoke(client, "agents", arguments, hint).await
-}
+pub(crate) async fn revoke(client: &Client, arguments: &RevokeArguments) -> anyhow::Result<()> {
+    let (role, hint) = match arguments.role {
+        Role::Agent => (
+            CertificateRole::Agent,
+            "the node can join again with a new token, or in Kubernetes as a new node; revoke the \
+             tokens that it had, which still admit other names",
+        ),
+        Role::Aggregator => (
+            CertificateRole::Aggregator,
+            "agents and clients still trust them as servers, and the node had a copy of all data",
+        ),
+        Role::Client => (
+            CertificateRole::Client,
+            "a new one is accepted if `tiercel-certs` issues it more than 5 minutes from now",
+        ),
+    };
 
-pub(crate) async fn revoke_client(
-    client: &Client,
-    arguments: &RevokeArguments,
-) -> anyhow::Result<()> {
-    let hint = "a new one is accepted if `tiercel-certs` issues it more than 5 minutes from now";
-    revoke(client, "clients", arguments, hint).await
-}
-
-pub(crate) async fn revoke_member(
-    client: &Client,
-    arguments: &RevokeArguments,
-) -> anyhow::Result<()> {
-    let hint =
-        "agents and clients still trust them as servers, and the node had a copy of all data";
-    revoke(client, "aggregators", arguments, hint).await
-}
-
-/// Revokes the certificates of a name. `kind` is the segment of the API path that names their role.
-/// `hint` tells the user what follows from the revocation.
-async fn revoke(
-    client: &Client,
-    kind: &str,
-    arguments: &RevokeArguments,
-    hint: &str,
-) -> anyhow::Result<()> {
     let name = arguments.name.trim();
     let revocation = NewRevocation {
+        role,
+        name: name.to_owned(),
         reason: arguments.reason.clone().unwrap_or_default(),
         force: arguments.force,
     };
-    let path = format!("/api/v1/{kind}/{}/revoke", segment(name));
-    let Empty {} = client.post(&path, &revocation).await?;
+    let Empty {} = client.post(REVOCATIONS, &revocation).await?;
     message(&format!("revoked all certificates of {name}; {hint}"));
     Ok(())
 }
 
 pub(crate) async fn list(client: &Client, output: &mut Output) -> anyhow::Result<()> {
-    let Revocations { revocations } = client.get("/api/v1/revocations", &[]).await?;
+    let Revocations { revocations } = client.get(REVOCATIONS, &[]).await?;
     output.list(&revocations, table, "no revocations")
 }
 

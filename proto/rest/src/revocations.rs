@@ -40,10 +40,16 @@ string_enum! {
 
 /// Revokes all certificates of a name that are already valid.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
-#[serde(deny_unknown_fields, default)]
+#[serde(deny_unknown_fields)]
 pub struct NewRevocation {
+    /// Role in the certificates.
+    pub role: CertificateRole,
+    /// Name in the certificates.
+    pub name: String,
     /// The reason for the audit log, at most 1,000 bytes.
+    #[serde(default)]
     pub reason: String,
     /// Revoke the certificates even if the cluster does not know the name.
+    #[serde(default)]
     pub force: bool,
 }

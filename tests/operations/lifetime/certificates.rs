@@ -49,7 +49,7 @@ fn refused_agent_is_a_warning_unless_it_is_still_revoked() {
         return;
     };
     site.add_agent("web");
-    site.run("tiercelctl agents revoke web --reason 'found a miner'");
+    site.run("tiercelctl revoke agent web --reason 'found a miner'");
     site.expect_agent("web", "refused");
     site.expect_no_warnings();
 
@@ -62,7 +62,7 @@ fn refused_agent_is_a_warning_unless_it_is_still_revoked() {
     site.expect_warning("1 refused");
 
     site.machine("web").shut_down();
-    site.run("tiercelctl agents revoke web");
+    site.run("tiercelctl revoke agent web");
     site.expect_no_warnings();
 }
 
@@ -74,7 +74,7 @@ fn revoked_agent_that_is_removed_is_not_listed_again() {
     for name in ["removed", "witness"] {
         site.add_agent(name);
     }
-    site.run("tiercelctl agents revoke removed");
+    site.run("tiercelctl revoke agent removed");
     site.expect_agent("removed", "refused");
     site.run("tiercelctl agents remove removed");
 
@@ -82,7 +82,7 @@ fn revoked_agent_that_is_removed_is_not_listed_again() {
     // has also had enough time to list `removed` again, which it must not do.
     site.machine("removed").shut_down();
     site.machine("removed").switch_on();
-    site.run("tiercelctl agents revoke witness");
+    site.run("tiercelctl revoke agent witness");
     site.expect_agent("witness", "refused");
     site.run("! tiercelctl agents show removed");
 }
@@ -137,7 +137,7 @@ fn name_that_resembles_another_node_is_refused() {
     site.add_agent("node-1");
     site.add_agent("thief");
     site.run("tiercelctl agents token create --uses 9 -o json | jq -r .token > stolen");
-    site.run("tiercelctl agents revoke thief --reason 'found a miner'");
+    site.run("tiercelctl revoke agent thief --reason 'found a miner'");
 
     for name in ["node-1.x", "NODE-1", "thief.example.org", "Thief"] {
         site.install_agent(name);

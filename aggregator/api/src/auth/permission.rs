@@ -24,12 +24,14 @@ pub(crate) enum Permission {
     AddAlerts,
     /// Resend or discard dead letters, and test receivers.
     ManageNotifications,
-    /// Add, change and remove users, and revoke their tokens and client certificates.
+    /// Add, change and remove users, and revoke their tokens.
     ManageUsers,
-    /// Remove and revoke agents, create the tokens with which hosts join, and resume response.
+    /// Remove agents, create the tokens with which hosts join, and resume response.
     ManageAgents,
     /// Add, change and remove members, and choose the leader.
     ManageMembers,
+    /// Revoke the certificates of agents, clients and former members.
+    RevokeCertificates,
     /// Read and change the shared configuration, which can contain secrets.
     ManageConfig,
     /// Push, release and withdraw rule bundles.
@@ -67,6 +69,7 @@ const ADDED: [(ClientRole, &[Permission]); 4] = [
             Permission::ManageUsers,
             Permission::ManageAgents,
             Permission::ManageMembers,
+            Permission::RevokeCertificates,
             Permission::ManageConfig,
             Permission::ManageRules,
             Permission::Backup,

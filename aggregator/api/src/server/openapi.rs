@@ -12,14 +12,9 @@ use crate::auth::Permission;
 
 /// Descriptions of path parameters. The key is the end of the path up to and including the
 /// parameter.
-const PATH_PARAMETERS: [(&str, &str); 13] = [
+const PATH_PARAMETERS: [(&str, &str); 11] = [
     ("/agent-tokens/{id}", "ID of the token."),
     ("/agents/{name}", "Name in the certificate of the agent."),
-    (
-        "/aggregators/{name}",
-        "Name in the certificate of the member.",
-    ),
-    ("/clients/{name}", "Name in the client certificate."),
     ("/alerts/{id}", "ID of the alert."),
     ("/incidents/{id}", "ID of the incident."),
     ("/members/{node}", "ID of the member."),

@@ -1869,6 +1869,7 @@ async fn every_route_requires_its_permission() {
             Permission::ManageUsers
             | Permission::ManageAgents
             | Permission::ManageMembers
+            | Permission::RevokeCertificates
             | Permission::ManageConfig
             | Permission::ManageRules
             | Permission::Backup

@@ -11,7 +11,7 @@ use crate::auth::Principal;
 use crate::resources::audit::apply_user_action;
 use crate::resources::to_rest;
 use crate::server::consistency::Consistency;
-use crate::server::extract::{Json, Path, UrlQuery};
+use crate::server::extract::{Json, UrlQuery};
 use crate::{Api, ApiError};
 
 const REASON_BYTES_MAX: usize = 1_000;
@@ -36,33 +36,9 @@ pub(crate) async fn list(
     Ok(Json(rest::Revocations { revocations }))
 }
 
-pub(crate) async fn revoke_agent(
-    State(api): State<Arc<Api>>,
-    principal: Principal,
-    Path(name): Path<String>,
-    Json(body): Json<rest::NewRevocation>,
-) -> Result<Json<rest::Empty>, ApiError> {
-    revoke(&api, &principal, Role::Agent, &name, body).await
-}
-
-pub(crate) async fn revoke_client(
-    State(api): State<Arc<Api>>,
-    principal: Principal,
-    Path(name): Path<String>,
-    Json(body): Json<rest::NewRevocation>,
-) -> Result<Json<rest::Empty>, ApiError> {
-    revoke(&api, &principal, Role::Client, &name, body).await
-}
-
-/// Revokes the certificate of a former member. Fails for a current member, which would remain a
-/// voter that nobody talks to. With the Helm chart, all members share one certificate name, so that
-/// would cut off all of them.
-pub(crate) async fn revoke_member(
-    State(api): State<Arc<Api>>,
-    principal: Principal,
-    Path(name): Path<String>,
-    Json(body): Json<rest::NewRevocation>,
-) -> Result<Json<rest::Empty>, ApiError> {
+/// Fails for a current member, which would remain a voter that nobody talks to. With the Helm chart,
+/// all members share one certificate name, so revoking it would cut off all of them.
+async fn require_former_member(api: &Api, name: &str) -> Result<(), ApiError> {
     api.operations.catch_up().await?;
     let members = api.view.status().members;
     if let Some(member) = members.iter().find(|known| known.member.name == *name) {
@@ -75,22 +51,34 @@ pub(crate) async fn revoke_member(
             hint: "remove or replace it first".to_owned(),
         });
     }
-    revoke(&api, &principal, Role::Aggregator, &name, body).await
+    Ok(())
 }
 
 /// Revokes the certificates with this role and name. An unknown name requires `force`.
-async fn revoke(
-    api: &Api,
-    principal: &Principal,
-    role: Role,
-    name: &str,
-    rest::NewRevocation { reason, force }: rest::NewRevocation,
+pub(crate) async fn revoke(
+    State(api): State<Arc<Api>>,
+    principal: Principal,
+    Json(body): Json<rest::NewRevocation>,
 ) -> Result<Json<rest::Empty>, ApiError> {
+    let name = body.name.as_str();
+    let role = match body.role {
+        rest::CertificateRole::Agent => Role::Agent,
+        rest::CertificateRole::Aggregator => Role::Aggregator,
+        rest::CertificateRole::Client => Role::Client,
+        rest::CertificateRole::Unknown(_) => {
+            let hint = "agent, aggregator or client";
+            return Err(ApiError::parameter("role", "unknown value", hint));
+        }
+    };
+    if role == Role::Aggregator {
+        require_former_member(&api, name).await?;
+    }
+
     // Creating an identity only checks that the name is valid, so its first argument is arbitrary.
     let invalid =
         |error| ApiError::parameter("name", format!("{error}"), "the name in the certificate");
     Identity::new("any", role, name).map_err(invalid)?;
-    if reason.len() > REASON_BYTES_MAX {
+    if body.reason.len() > REASON_BYTES_MAX {
         return Err(ApiError::parameter(
             "reason",
             "too long",
@@ -115,7 +103,7 @@ async fn revoke(
     });
 
     // A misspelt name would revoke nothing, and a stolen certificate would stay valid.
-    if !is_known && !force {
+    if !is_known && !body.force {
         let message = format!("neither the list of agents nor the audit log has the {role} {name}");
         return Err(ApiError::NotFound {
             message,
@@ -129,10 +117,10 @@ async fn revoke(
     let revocation = NewRevocation {
         role,
         name: name.into(),
-        reason: reason.into(),
+        reason: body.reason.into(),
         shared_token,
     };
-    apply_user_action(api, principal, UserAction::Revoke(revocation)).await?;
+    apply_user_action(&api, &principal, UserAction::Revoke(revocation)).await?;
     tracing::info!(%role, name, author = %principal.author, "certificates revoked");
     Ok(Json(rest::Empty {}))
 }

@@ -18,7 +18,6 @@ use tiercel_rest::{
 };
 
 use crate::client::{Client, Connection, RequestError, query};
-use crate::commands::revocations;
 use crate::output::{Output, message};
 use crate::table::Table;
 pub(crate) use doctor::Warnings;
@@ -56,8 +55,6 @@ pub(crate) enum ClusterCommand {
         #[arg(long)]
         force: bool,
     },
-    /// Revoke all certificates of a member that was removed, also for open connections.
-    Revoke(revocations::RevokeArguments),
     /// Replace a voter with a learner in one step.
     Replace {
         /// Name or ID of the member to remove.
@@ -158,9 +155,6 @@ pub(crate) async fn run(
         ClusterCommand::Status => return status::status(client, output).await,
         ClusterCommand::Audit { by, since } => {
             return audit(client, by.as_deref(), since.as_deref(), output).await;
-        }
-        ClusterCommand::Revoke(arguments) => {
-            return revocations::revoke_member(client, arguments).await;
         }
         ClusterCommand::Doctor => return doctor::check(client, output).await,
         ClusterCommand::Wait { timeout } => return wait::wait(client, *timeout, output).await,
