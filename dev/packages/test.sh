@@ -32,7 +32,7 @@ inside systemctl daemon-reload
 token=$(inside tiercelctl agents token create | sed -n 's/.*--token //p')
 ! inside tiercel-agent join --server 127.0.0.2:2802 --token "$token" ||
   fail 'the certificate is not for this address'
-refused 'Forbidden: unknown, used or expired agent token; ' inside tiercel-agent join --server aggregator-1.example.org:2802 \
+refused 'Forbidden: unknown, used, revoked or expired agent token; ' inside tiercel-agent join --server aggregator-1.example.org:2802 \
   --token "unknown:${token#*:}"
 
 # The service reads only /etc/tiercel/agent.yaml, so systemd skips it after this command.

@@ -207,6 +207,32 @@ fn revoked_agent_is_shut_out_of_every_member_until_it_joins_with_a_new_token() {
 }
 
 #[test]
+fn revoked_preloaded_token_stays_revoked_after_a_restart() {
+    let mut fleet = Fleet::start("revoke-token");
+    let restart = |fleet: &mut Fleet| {
+        fleet.cluster.node_mut(0).terminate().unwrap();
+        fleet.cluster.node_mut(0).restart().unwrap();
+    };
+    fleet.expect(
+        "tiercelctl agents token list",
+        "preloaded  unlimited  never",
+    );
+    fleet.expect("tiercelctl agents token revoke preloaded", "revoked");
+    fleet.expect("tiercelctl cluster snapshot", "");
+    restart(&mut fleet);
+
+    let join = json!({"server": fleet.cluster.api_addresses()[0], "token_file": fleet.scratch.join("shared")});
+    let node = fleet.agent("node", 0, join);
+    wait_for_state(&node, "revoked or expired agent token");
+    fleet.expect("tiercelctl agents token list", "no tokens");
+
+    // A new token in the same file works.
+    fleet.expect("printf rotated >> shared", "");
+    restart(&mut fleet);
+    fleet.expect("tiercelctl agents list", "connected");
+}
+
+#[test]
 fn revoked_client_loses_its_open_stream_and_all_members() {
     let fleet = Fleet::start("revoke-client");
     let eve = "TIERCEL_CERT=pki/client-eve.pem TIERCEL_KEY=pki/client-eve.key tiercelctl";

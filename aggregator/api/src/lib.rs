@@ -46,7 +46,7 @@ use tiercel_tls::{Credentials, Rejections, Role, ServerTls};
 
 use server::assets::add_security_headers;
 
-pub use auth::{Authenticator, FirstUser, Token, TokenError, add_first_user};
+pub use auth::{Authenticator, FirstUser, Token, TokenError, add_first_user, preload_agent_token};
 pub use error::ApiError;
 pub use node::agent_ca::{AgentCa, IssueError, IssueTimes};
 pub use node::agents::AskAgents;

@@ -138,8 +138,8 @@ pub struct HttpInputTls {
 pub struct ApiSettings {
     /// Bearer tokens.
     pub tokens: Vec<ApiToken>,
-    /// Token with which any number of hosts can join as agents.
-    pub agent_token: Option<ApiToken>,
+    /// File with the agent token to preload.
+    pub agent_token_file: Option<PathBuf>,
     /// Name of the first user; `None` for the default.
     pub admin_name: Option<String>,
     /// File with the password of the first user; `None` for a one-time link.

@@ -164,9 +164,9 @@ pub(super) struct RawAgentCa {
     pub(super) cert_file: PathBuf,
     /// Private key, PEM.
     pub(super) key_file: PathBuf,
-    /// File with a token of at least 16 characters with which any number of hosts can join, for
-    /// automatic installations. Default: only tokens from `tiercelctl agents token create` are
-    /// valid.
+    /// File with a join token of at least 16 characters to preload, for automated installs. It
+    /// admits any number of hosts until it is replaced, or revoked with `tiercelctl agents token
+    /// revoke preloaded`. Default: none.
     pub(super) token_file: Option<PathBuf>,
     /// How long after its expiration a certificate is still renewed, unless its agent was revoked or
     /// removed. At most 365d. Default: 90d.

@@ -100,13 +100,7 @@ const SERVICE_ACCOUNT_DIRECTORY: &str = "/var/run/secrets/kubernetes.io/servicea
 pub(super) fn validate(raw: RawConfig, shared: SharedConfig, document: &mut Document) -> Config {
     check_node_id(raw.node.id.as_ref(), &raw.cluster, document);
 
-    // The token with which agents join is loaded like an API token, but its role is never used.
     let agent_token_file = raw.agent_ca.as_ref().and_then(|ca| ca.token_file.clone());
-    let agent_token = agent_token_file.map(|token_file| ApiToken {
-        name: "agent_ca.token_file".to_owned(),
-        role: ClientRole::Viewer,
-        token_file,
-    });
 
     Config {
         node_id: raw.node.id.map(|id| id.value),
@@ -139,7 +133,7 @@ pub(super) fn validate(raw: RawConfig, shared: SharedConfig, document: &mut Docu
         backups: raw.backup.map(|backup| schedule(backup, document)),
         api: ApiSettings {
             tokens: tokens(raw.api.tokens, document),
-            agent_token,
+            agent_token_file,
             admin_name: raw.api.admin_name,
             admin_password_file: raw.api.admin_password_file,
             proxy: api_proxy(raw.api.proxy, document),

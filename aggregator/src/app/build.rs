@@ -8,6 +8,7 @@ use anyhow::Context as _;
 use tiercel_aggregator_config::{Config, CurrentConfig, SecretFiles, sync};
 use tiercel_api::{
     AgentCa, Api, Authenticator, ClusterKeys, FirstUser, StreamPermits, Token, add_first_user,
+    preload_agent_token,
 };
 use tiercel_history::{Backend, ClickHouse, History, Replica};
 use tiercel_raft::{Cluster, ClusterConfig, Member, SnapshotTriggers};
@@ -105,6 +106,12 @@ pub(super) async fn start(
     let input = core.http_input(config, &spool, &credentials, http_input_token);
     let api = core.api(config, &name, &input, auth, agent_ca);
     let streams = api.streams.clone();
+
+    let preload = preload_agent_token(api.clone());
+    let stop = core.stop.clone();
+    runtimes
+        .ingest
+        .spawn(stop.run_until_cancelled_owned(preload));
 
     let rejections = credentials.rejections();
     let http_input = http_input::serve(

@@ -45,7 +45,6 @@ fn revoked_agent_is_refused_by_a_member_that_was_away_and_after_a_restore() {
             role: Role::Agent,
             name: "stolen".into(),
             reason: "".into(),
-            shared_token: None,
         };
         let cluster = bench.node(leader).cluster.clone();
         cluster

@@ -154,7 +154,12 @@ fn print_join_command(
 fn token_table(tokens: &[AgentToken]) -> Table {
     let mut table = Table::new(&["ID", "USES", "EXPIRES"]);
     for token in tokens {
-        table.row(&[&token.id, &token.uses.to_string(), &token.expires_at]);
+        let uses = token.uses.map(|uses| uses.to_string());
+        table.row(&[
+            &token.id,
+            uses.as_deref().unwrap_or("unlimited"),
+            token.expires_at.as_deref().unwrap_or("never"),
+        ]);
     }
     table
 }

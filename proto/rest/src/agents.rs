@@ -98,12 +98,12 @@ pub struct AgentTokens {
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct AgentToken {
-    /// ID of the token, which is the first part of its text.
+    /// ID of the token, which is the first part of its text, or `preloaded`.
     pub id: String,
-    /// How many hosts can still join.
-    pub uses: u32,
-    /// When the token expires.
-    pub expires_at: String,
+    /// How many hosts can still join. Absent if there is no limit.
+    pub uses: Option<u32>,
+    /// When the token expires. Absent if it never does.
+    pub expires_at: Option<String>,
 }
 
 /// Creates a token with which hosts join as agents.

@@ -7,6 +7,7 @@ pub(crate) mod login;
 mod oidc;
 mod password;
 mod permission;
+mod preload;
 mod proxy;
 mod secret;
 mod sso_refusal;
@@ -37,9 +38,11 @@ pub(crate) use password::Passwords;
 #[cfg(test)]
 pub(crate) use password::hash_password;
 pub(crate) use permission::Permission;
+pub(crate) use preload::ensure_preloaded;
+pub use preload::preload_agent_token;
 use proxy::Proxies;
 pub(crate) use secret::{
-    cookie, is_name, new_oidc_name, new_secret, parse_secret, set_session_cookie,
+    cookie, is_name, new_oidc_name, new_secret, parse_secret, set_session_cookie, sha256,
 };
 pub(crate) use sso_refusal::SsoRefusal;
 pub use token::{Token, TokenError};
@@ -61,8 +64,8 @@ const LOOKUPS_MAX: usize = 8;
 #[derive(Debug)]
 pub struct Authenticator {
     tokens: Vec<Token>,
-    /// Token with which any number of hosts can join as agents.
-    pub(crate) agent_token: Option<Token>,
+    /// Hash of the token in `agent_ca.token_file`. Only the replicated state says whether it is valid.
+    pub(crate) agent_token: Option<SecretHash>,
     proxy: Proxies,
     pub(crate) passwords: Passwords,
     pub(crate) failed_logins: FailedLogins,
@@ -77,16 +80,16 @@ impl Authenticator {
     /// fails to load is left out, so nobody can authenticate with it. Its error is added to
     /// `errors`.
     pub fn load(settings: &ApiSettings, errors: &mut Vec<anyhow::Error>) -> Self {
-        let mut read = |token, key: &str| {
-            let read = Token::read(token).with_context(|| format!("failed to load `{key}`"));
+        let tokens = settings.tokens.iter().filter_map(|token| {
+            let read = Token::read(token).context("failed to load `api.tokens`");
             read.map_err(|error| errors.push(error)).ok()
-        };
-        let tokens = settings.tokens.iter();
-        let tokens = tokens
-            .filter_map(|token| read(token, "api.tokens"))
-            .collect();
-        let agent_token = settings.agent_token.as_ref();
-        let agent_token = agent_token.and_then(|token| read(token, "agent_ca.token_file"));
+        });
+        let tokens = tokens.collect();
+
+        let agent_token = settings.agent_token_file.as_ref().and_then(|path| {
+            let read = token::read_token_file(path).context("failed to load `agent_ca.token_file`");
+            Some(sha256(&read.map_err(|error| errors.push(error)).ok()?))
+        });
 
         let oidc = settings.oidc.clone().and_then(|oidc| {
             let loaded = Oidc::new(oidc).context("failed to load `api.oidc`");

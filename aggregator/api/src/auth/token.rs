@@ -1,13 +1,10 @@
 //! Bearer tokens.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use ring::{hmac, rand};
 use tiercel_aggregator_config::ApiToken;
-use tiercel_state::SecretHash;
 use tiercel_tls::ClientRole;
-
-use super::secret::sha256;
 
 /// Shorter tokens could be guessed: the number of attempts is not limited.
 const TOKEN_BYTES_MIN: usize = 16;
@@ -31,6 +28,23 @@ pub enum TokenError {
     TooShort { path: PathBuf, length: usize },
 }
 
+/// Reads a token without the white space around it, and checks its length.
+pub(super) fn read_token_file(path: &Path) -> Result<String, TokenError> {
+    let text = std::fs::read_to_string(path).map_err(|source| TokenError::Read {
+        path: path.to_owned(),
+        source,
+    })?;
+
+    let text = text.trim();
+    if text.len() < TOKEN_BYTES_MIN {
+        return Err(TokenError::TooShort {
+            path: path.to_owned(),
+            length: text.len(),
+        });
+    }
+    Ok(text.to_owned())
+}
+
 /// A bearer token that can be compared but not read.
 #[derive(Debug, Clone)]
 pub struct Token {
@@ -38,8 +52,6 @@ pub struct Token {
     pub(super) name: String,
     /// Determines the permissions.
     pub(super) role: ClientRole,
-    /// Identifies this token in the revocations of agents.
-    pub(crate) hash: SecretHash,
     /// Random for each process, so that the time of a comparison reveals nothing about the token.
     key: hmac::Key,
     tag: hmac::Tag,
@@ -48,24 +60,8 @@ pub struct Token {
 impl Token {
     /// Reads a token from its file. Leading and trailing white space is not part of the token.
     pub fn read(token: &ApiToken) -> Result<Self, TokenError> {
-        let ApiToken {
-            name,
-            role,
-            token_file: path,
-        } = token;
-        let text = std::fs::read_to_string(path).map_err(|source| TokenError::Read {
-            path: path.clone(),
-            source,
-        })?;
-
-        let text = text.trim();
-        if text.len() < TOKEN_BYTES_MIN {
-            return Err(TokenError::TooShort {
-                path: path.clone(),
-                length: text.len(),
-            });
-        }
-        Ok(Self::new(name, *role, text))
+        let text = read_token_file(&token.token_file)?;
+        Ok(Self::new(&token.name, token.role, &text))
     }
 
     /// Returns a token that nobody knows, in place of one that could not be read.
@@ -82,7 +78,6 @@ impl Token {
         Self {
             name: name.to_owned(),
             role,
-            hash: sha256(token),
             key,
             tag,
         }

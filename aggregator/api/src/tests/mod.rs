@@ -1952,7 +1952,7 @@ async fn host_joins_with_a_token_once() {
         (status, &error["error"]["message"]),
         (
             StatusCode::FORBIDDEN,
-            &json!("unknown, used or expired agent token")
+            &json!("unknown, used, revoked or expired agent token")
         )
     );
 }

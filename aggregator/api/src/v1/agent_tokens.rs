@@ -13,7 +13,7 @@ use tiercel_state::{
 };
 use tiercel_tls::{Role, is_same_host};
 
-use crate::auth::{Principal, new_secret, parse_secret};
+use crate::auth::{Principal, ensure_preloaded, new_secret, sha256};
 use crate::resources::audit::apply_user_action;
 use crate::server::consistency::Consistency;
 use crate::server::extract::{Json, Path, UrlQuery};
@@ -35,11 +35,11 @@ pub(crate) async fn list(
     api.view.read(&mut |state| {
         let valid = state
             .agent_tokens()
-            .filter(|(_, token)| now < token.expires_at);
+            .filter(|(_, token)| token.is_valid(now));
         tokens.extend(valid.map(|(id, token)| rest::AgentToken {
             id: id.to_string(),
             uses: token.uses,
-            expires_at: rfc3339(token.expires_at),
+            expires_at: token.expires_at.map(rfc3339),
         }));
     });
     Ok(Json(rest::AgentTokens { tokens }))
@@ -79,8 +79,8 @@ pub(crate) async fn create(
         id: id.into(),
         token: AgentToken {
             hash,
-            expires_at,
-            uses,
+            expires_at: Some(expires_at),
+            uses: Some(uses),
         },
     };
     apply_user_action(&api, &principal, UserAction::ChangeAgentToken(change)).await?;
@@ -159,16 +159,12 @@ pub(crate) async fn join(
     }))
 }
 
-/// The authors in the audit log when an agent joins with the shared token from the configuration, or
-/// with the token of its pod.
-const SHARED_TOKEN: &str = "agent_ca.token_file";
+/// The author in the audit log when an agent joins with its pod's token.
 const KUBERNETES: &str = "agent_ca.kubernetes";
 
 /// What a host has shown in order to join.
 enum Proof {
-    /// The token in `agent_ca.token_file`, with this hash.
-    SharedToken(SecretHash),
-    /// A token that a user has created, with this hash.
+    /// A join token with this hash.
     Token(SecretHash),
     /// The token of a pod on a Kubernetes node that was added to its cluster at this time.
     Node { created_at: UnixMillis },
@@ -180,8 +176,7 @@ impl Proof {
     /// node itself has to be newer.
     fn is_newer_than(&self, revocation: &Revocation) -> bool {
         match self {
-            Self::SharedToken(hash) => revocation.admits(hash, true),
-            Self::Token(hash) => revocation.admits(hash, false),
+            Self::Token(hash) => revocation.admits(hash),
             Self::Node { created_at } => *created_at > revocation.at,
         }
     }
@@ -192,18 +187,6 @@ struct Admission {
     proof: Proof,
     author: Author,
     action: UserAction,
-}
-
-impl Admission {
-    /// Creates the admission for a token that can be used any number of times. Its action only adds
-    /// an entry to the audit log.
-    fn recorded(proof: Proof, author: &str, agent: &str) -> Self {
-        Self {
-            proof,
-            author: Author::new(AuthorKind::Token, author),
-            action: UserAction::Record(Change::new("join agent", agent, "", "")),
-        }
-    }
 }
 
 /// Fails if a host must not join under this name, because an agent with the name is revoked or
@@ -233,7 +216,7 @@ fn check_name(api: &Api, name: &str, proof: &Proof) -> Result<Option<UnixMillis>
 
     if let Some(revoked) = revoked {
         let (what, hint) = match proof {
-            Proof::SharedToken(_) | Proof::Token(_) => (
+            Proof::Token(_) => (
                 "token",
                 "`tiercelctl agents token create` creates a new one",
             ),
@@ -266,46 +249,44 @@ async fn check_token(
     token: &str,
     agent: &str,
 ) -> Result<Admission, ApiError> {
-    let shared_token = api.auth.agent_token.as_ref();
-    if let Some(shared) = shared_token.filter(|shared| shared.matches(token)) {
-        api.operations.catch_up().await?;
-        let proof = Proof::SharedToken(shared.hash);
-        return Ok(Admission::recorded(proof, SHARED_TOKEN, agent));
-    }
-
     // Anybody can send unknown tokens, so only a few such requests may wait for the leader or for
     // Kubernetes at the same time.
     let _permit = api.auth.lookups.acquire().await.ok();
     if let Some(kubernetes) = ca.kubernetes().filter(|_| is_service_account_token(token)) {
         let proof = check_node(kubernetes, token, agent).await?;
         api.operations.catch_up().await?;
-        return Ok(Admission::recorded(proof, KUBERNETES, agent));
+        return Ok(Admission {
+            proof,
+            author: Author::new(AuthorKind::Token, KUBERNETES),
+            action: UserAction::Record(Change::new("join agent", agent, "", "")),
+        });
     }
 
-    let rejected = || ApiError::Forbidden {
-        message: "unknown, used or expired agent token".to_owned(),
-        hint: "`tiercelctl agents token create` creates one".to_owned(),
-    };
-    let (id, hash) = parse_secret(token).ok_or_else(rejected)?;
+    let hash = sha256(token);
+    if api.auth.agent_token == Some(hash) {
+        ensure_preloaded(api).await?;
+    }
 
     // The token may have been created through another member a moment ago.
     api.operations.catch_up().await?;
     let now = api.view.now();
-    let mut is_valid = false;
+    let mut id = None;
     api.view.read(&mut |state| {
-        let mut tokens = state.agent_tokens();
-        is_valid = tokens
-            .any(|(known, token)| *known == id && token.hash == hash && now < token.expires_at);
+        id = state
+            .agent_tokens()
+            .find(|(_, token)| token.hash == hash && token.is_valid(now))
+            .map(|(id, _)| id.clone());
     });
-    if !is_valid {
-        return Err(rejected());
-    }
+    let id = id.ok_or_else(|| ApiError::Forbidden {
+        message: "unknown, used, revoked or expired agent token".to_owned(),
+        hint: "`tiercelctl agents token create` creates one".to_owned(),
+    })?;
 
     Ok(Admission {
         proof: Proof::Token(hash),
-        author: Author::new(AuthorKind::Token, id.clone()),
+        author: Author::new(AuthorKind::Token, id),
         action: UserAction::ChangeAgentToken(AgentTokenChange::Use {
-            id,
+            hash,
             agent: agent.into(),
         }),
     })

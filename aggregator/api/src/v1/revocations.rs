@@ -7,7 +7,7 @@ use tiercel_rest as rest;
 use tiercel_state::{Author, AuthorKind, NewRevocation, UserAction, rfc3339};
 use tiercel_tls::{Identity, Role};
 
-use crate::auth::Principal;
+use crate::auth::{Principal, ensure_preloaded};
 use crate::resources::audit::apply_user_action;
 use crate::resources::to_rest;
 use crate::server::consistency::Consistency;
@@ -111,14 +111,12 @@ pub(crate) async fn revoke(
         });
     }
 
-    // The revocation records the current token of `agent_ca.token_file`. It may be stolen too, so a
-    // revoked agent cannot join again with it.
-    let shared_token = api.auth.agent_token.as_ref().map(|token| token.hash);
+    // The revocation records all current agent tokens, because they may have been stolen too.
+    ensure_preloaded(&api).await?;
     let revocation = NewRevocation {
         role,
         name: name.into(),
         reason: body.reason.into(),
-        shared_token,
     };
     apply_user_action(&api, &principal, UserAction::Revoke(revocation)).await?;
     tracing::info!(%role, name, author = %principal.author, "certificates revoked");

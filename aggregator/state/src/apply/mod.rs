@@ -48,8 +48,8 @@ use crate::triage::incidents::Incidents;
 use crate::{
     Admission, AgentChange, AgentToken, AgentUpdates, Applied, Archives, AuthorKind, Batch,
     BatchReply, Command, ConfigVersions, Counters, DIRECT_SPOOL, Effect, Incident, IncidentStatus,
-    Item, LinkKey, Numbering, Policy, Reply, Revocations, RuleSets, Sender, Silence, StoredAlert,
-    UnixMillis, User,
+    Item, LinkKey, Numbering, Policy, Reply, Revocations, RuleSets, SecretHash, Sender, Silence,
+    StoredAlert, UnixMillis, User,
 };
 
 /// How often inactive entries are removed.
@@ -322,6 +322,11 @@ impl State {
     /// Tokens with which hosts join as agents, by ID. Some may have expired.
     pub fn agent_tokens(&self) -> impl Iterator<Item = (&Text, &AgentToken)> {
         self.agent_tokens.iter()
+    }
+
+    /// Returns whether an agent token is active, or was preloaded and then revoked or replaced.
+    pub fn knows_agent_token(&self, hash: &SecretHash) -> bool {
+        self.agent_tokens.knows(hash)
     }
 
     pub fn revocations(&self) -> &Revocations {

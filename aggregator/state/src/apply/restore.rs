@@ -5,7 +5,6 @@ use uuid::Uuid;
 
 use crate::cluster::expiry_clock::ExpiryClock;
 use crate::delivery::outbox::DeliveryState;
-use crate::fleet::agent_tokens::AgentTokens;
 use crate::suppress::inhibition::InhibitionSources;
 use crate::suppress::rate_limits::RateLimits;
 use crate::{Author, Change, FailureReason, MembershipChange, MembershipError, State, UnixMillis};
@@ -64,7 +63,7 @@ impl State {
 
         self.accounts.end_sessions();
         // Agent tokens may have been used or revoked since the backup.
-        self.agent_tokens = AgentTokens::default();
+        self.agent_tokens.clear();
 
         let before = ancestor.map_or_else(String::new, |id| id.to_string());
         let after = format!("{cluster}, node {node} alone");

@@ -187,7 +187,6 @@ impl State {
             author: author.clone(),
             reason: new.reason,
             tokens,
-            shared_token: new.shared_token,
         };
         self.revocations.add(new.role, new.name, revocation)
     }

@@ -131,7 +131,12 @@ fn commands() -> Vec<Command> {
             change,
         });
     let accounts = variants().into_iter().map(UserAction::ChangeAccount);
-    let agent_tokens = variants().into_iter().map(UserAction::ChangeAgentToken);
+    // The second preloaded token retires the first.
+    let preloads = [[2; 32], [3; 32]].map(|hash| AgentTokenChange::Preload { hash });
+    let agent_tokens = preloads
+        .into_iter()
+        .chain(variants())
+        .map(UserAction::ChangeAgentToken);
     let bundles = variants().into_iter().map(UserAction::ChangeBundles);
     let nested_actions =
         accounts
@@ -164,8 +169,8 @@ fn commands() -> Vec<Command> {
 
     let token = AgentToken {
         hash: [1; 32],
-        expires_at: UnixMillis(u64::MAX),
-        uses: 2,
+        expires_at: Some(UnixMillis(u64::MAX)),
+        uses: Some(2),
     };
     let token = UserAction::ChangeAgentToken(AgentTokenChange::Create {
         id: "1a2b3c4d".into(),

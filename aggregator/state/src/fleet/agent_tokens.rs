@@ -1,6 +1,6 @@
 //! Tokens with which hosts join as agents. Only hashes of their secrets are stored.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
@@ -11,19 +11,35 @@ use crate::{Change, SecretHash, UnixMillis, UserActionError};
 /// Limit for valid tokens: one for each group of hosts that is being installed.
 const TOKENS_MAX: usize = 1_000;
 
+/// Limit for retired preloaded tokens. They are never forgotten, so at the limit no new token can be
+/// preloaded.
+const RETIRED_MAX: usize = 10_000;
+
+/// The ID of the preloaded token. A cluster has at most one.
+const PRELOADED_ID: &str = "preloaded";
+
 /// A token with which hosts join as agents.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AgentToken {
     pub hash: SecretHash,
-    /// Expiration.
-    pub expires_at: UnixMillis,
-    /// How many agents can still join.
-    pub uses: u32,
+    /// `None` if the token doesn't expire.
+    pub expires_at: Option<UnixMillis>,
+    /// How many agents can still join; `None` for any number.
+    pub uses: Option<u32>,
+}
+
+impl AgentToken {
+    pub fn is_valid(&self, now: UnixMillis) -> bool {
+        self.expires_at.is_none_or(|expires_at| now < expires_at)
+    }
 }
 
 impl fmt::Display for AgentToken {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(formatter, "{} uses", self.uses)
+        match self.uses {
+            Some(uses) => write!(formatter, "{uses} uses"),
+            None => formatter.write_str("unlimited uses"),
+        }
     }
 }
 
@@ -34,19 +50,36 @@ pub enum AgentTokenChange {
         id: Text,
         token: AgentToken,
     },
+    /// Adds an unlimited token from a member's configuration, and retires the previous one. Fails if
+    /// the cluster already has the token or has retired it.
+    Preload { hash: SecretHash },
     /// Removes a token.
     Revoke { id: Text },
     /// Admits an agent.
-    Use { id: Text, agent: Text },
+    Use { hash: SecretHash, agent: Text },
 }
 
-/// All valid tokens by ID.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
-pub(crate) struct AgentTokens(BTreeMap<Text, AgentToken>);
+pub(crate) struct AgentTokens {
+    by_id: BTreeMap<Text, AgentToken>,
+    /// Preloaded tokens that were revoked or replaced. A member that still has one in its
+    /// configuration must not bring it back by restarting.
+    retired: BTreeSet<SecretHash>,
+}
 
 impl AgentTokens {
     pub(crate) fn iter(&self) -> impl Iterator<Item = (&Text, &AgentToken)> {
-        self.0.iter()
+        self.by_id.iter()
+    }
+
+    /// Returns whether a token is active or retired.
+    pub(crate) fn knows(&self, hash: &SecretHash) -> bool {
+        self.retired.contains(hash) || self.by_id.values().any(|token| token.hash == *hash)
+    }
+
+    /// Removes all active tokens. Retired tokens stay retired.
+    pub(crate) fn clear(&mut self) {
+        self.by_id.clear();
     }
 
     /// Applies a change and describes it for the audit log.
@@ -55,26 +88,46 @@ impl AgentTokens {
         change: AgentTokenChange,
         now: UnixMillis,
     ) -> Result<Change, UserActionError> {
-        self.0.retain(|_, token| now < token.expires_at);
+        self.by_id.retain(|_, token| token.is_valid(now));
         match change {
             AgentTokenChange::Create { id, token } => {
-                if self.0.len() >= TOKENS_MAX {
+                if self.by_id.len() >= TOKENS_MAX {
                     return Err(UserActionError::TooMany);
                 }
                 let change = Change::new("create agent token", &id, "", &token);
-                self.0.insert(id, token);
+                self.by_id.insert(id, token);
+                Ok(change)
+            }
+            AgentTokenChange::Preload { hash } => {
+                if self.knows(&hash) {
+                    return Err(UserActionError::Exists);
+                }
+                if self.retired.len() >= RETIRED_MAX {
+                    return Err(UserActionError::TooMany);
+                }
+
+                let token = AgentToken {
+                    hash,
+                    expires_at: None,
+                    uses: None,
+                };
+                let change = Change::new("preload agent token", PRELOADED_ID, "", &token);
+                let replaced = self.by_id.insert(PRELOADED_ID.into(), token);
+                self.retired.extend(replaced.map(|token| token.hash));
                 Ok(change)
             }
             AgentTokenChange::Revoke { id } => {
-                let token = self.0.remove(&id).ok_or(UserActionError::Unknown)?;
+                let token = self.by_id.remove(&id).ok_or(UserActionError::Unknown)?;
+                if &*id == PRELOADED_ID {
+                    self.retired.insert(token.hash);
+                }
                 Ok(Change::new("revoke agent token", id, token, ""))
             }
-            AgentTokenChange::Use { id, agent } => {
-                let token = self.0.get_mut(&id).ok_or(UserActionError::Unknown)?;
-                token.uses = token.uses.saturating_sub(1);
-                if token.uses == 0 {
-                    self.0.remove(&id);
-                }
+            AgentTokenChange::Use { hash, agent } => {
+                let token = self.by_id.values_mut().find(|token| token.hash == hash);
+                let token = token.ok_or(UserActionError::Unknown)?;
+                token.uses = token.uses.map(|uses| uses.saturating_sub(1));
+                self.by_id.retain(|_, token| token.uses != Some(0));
                 Ok(Change::new("join agent", agent, "", ""))
             }
         }
@@ -85,51 +138,67 @@ impl AgentTokens {
 mod tests {
     use super::*;
 
-    /// Creates the tokens `a` and `b`, each for two uses within 10 ms. A token that is used up or
-    /// has expired is removed, so a further use fails as `Unknown`.
+    const NOW: UnixMillis = UnixMillis(1_000);
+    const A: SecretHash = [1; 32];
+    const B: SecretHash = [2; 32];
+
+    fn joins(tokens: &mut AgentTokens, hash: SecretHash, now: UnixMillis) -> bool {
+        let agent = "web-1".into();
+        tokens
+            .apply(AgentTokenChange::Use { hash, agent }, now)
+            .is_ok()
+    }
+
+    fn preloads(tokens: &mut AgentTokens, hash: SecretHash) -> bool {
+        tokens
+            .apply(AgentTokenChange::Preload { hash }, NOW)
+            .is_ok()
+    }
+
     #[test]
     fn token_admits_as_many_agents_as_it_has_uses_until_it_expires() {
-        let now = UnixMillis(1_000);
-        let token = AgentToken {
-            hash: [1; 32],
-            expires_at: now.plus_ms(10),
-            uses: 2,
-        };
-        let mut tokens = AgentTokens::default();
-        tokens
-            .apply(
-                AgentTokenChange::Create {
-                    id: "a".into(),
-                    token: token.clone(),
-                },
-                now,
-            )
-            .unwrap();
-        tokens
-            .apply(
-                AgentTokenChange::Create {
-                    id: "b".into(),
-                    token,
-                },
-                now,
-            )
-            .unwrap();
-        let mut join = |id: &str, now| {
-            tokens.apply(
-                AgentTokenChange::Use {
-                    id: id.into(),
-                    agent: "web-1".into(),
-                },
-                now,
-            )
-        };
+        let tokens = &mut AgentTokens::default();
+        for (id, hash) in [("a".into(), A), ("b".into(), B)] {
+            let token = AgentToken {
+                hash,
+                expires_at: Some(NOW.plus_ms(10)),
+                uses: Some(2),
+            };
+            tokens
+                .apply(AgentTokenChange::Create { id, token }, NOW)
+                .unwrap();
+        }
 
         // Token `a` runs out of its two uses.
-        assert!(join("a", now).is_ok() && join("a", now).is_ok());
-        assert_eq!(join("a", now), Err(UserActionError::Unknown));
+        assert!(joins(tokens, A, NOW));
+        assert!(joins(tokens, A, NOW));
+        assert!(!joins(tokens, A, NOW));
 
         // Token `b` expires with one use left.
-        assert!(join("b", now).is_ok());
-        assert_eq!(join("b", now.plus_ms(10)), Err(UserActionError::Unknown));
+        assert!(joins(tokens, B, NOW));
+        assert!(!joins(tokens, B, NOW.plus_ms(10)));
+    }
+
+    #[test]
+    fn revoked_token_cannot_be_preloaded_again() {
+        let tokens = &mut AgentTokens::default();
+        assert!(preloads(tokens, A));
+        assert!(joins(tokens, A, NOW) && joins(tokens, A, UnixMillis(u64::MAX)));
+
+        let id = PRELOADED_ID.into();
+        tokens.apply(AgentTokenChange::Revoke { id }, NOW).unwrap();
+        assert!(!preloads(tokens, A) && !joins(tokens, A, NOW));
+    }
+
+    #[test]
+    fn stale_member_cannot_undo_a_rotation_even_after_a_restore() {
+        let tokens = &mut AgentTokens::default();
+        assert!(preloads(tokens, A) && preloads(tokens, B));
+        assert!(!preloads(tokens, A));
+        assert!(!joins(tokens, A, NOW) && joins(tokens, B, NOW));
+
+        tokens.clear();
+        assert!(!joins(tokens, B, NOW));
+        assert!(!preloads(tokens, A) && preloads(tokens, B));
     }
 }

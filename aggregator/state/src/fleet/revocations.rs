@@ -22,8 +22,6 @@ pub struct NewRevocation {
     pub role: Role,
     pub name: Text,
     pub reason: Text,
-    /// The hash of the token in `agent_ca.token_file`, which the state does not know by itself.
-    pub shared_token: Option<SecretHash>,
 }
 
 /// The latest revocation of a name.
@@ -34,19 +32,13 @@ pub struct Revocation {
     pub reason: Text,
     /// The hashes of the agent tokens that existed at the time of the revocation.
     pub(crate) tokens: BTreeSet<SecretHash>,
-    /// The hash of the token in `agent_ca.token_file` at the time of the revocation.
-    pub(crate) shared_token: Option<SecretHash>,
 }
 
 impl Revocation {
     /// Whether a token is known to be newer than the revocation, and so cannot have been stolen
-    /// with the key. `is_shared` says that it is the token in `agent_ca.token_file`.
-    pub fn admits(&self, token: &SecretHash, is_shared: bool) -> bool {
-        if is_shared {
-            self.shared_token.is_some_and(|then| then != *token)
-        } else {
-            !self.tokens.contains(token)
-        }
+    /// with the key.
+    pub fn admits(&self, token: &SecretHash) -> bool {
+        !self.tokens.contains(token)
     }
 
     /// Returns whose quota the revocation uses; `None` for the shared one. See [`REVOCATIONS_MAX`].
@@ -133,7 +125,6 @@ mod tests {
             author,
             reason: Text::default(),
             tokens,
-            shared_token: None,
         }
     }
 
@@ -165,17 +156,8 @@ mod tests {
 
     #[test]
     fn only_tokens_that_are_known_to_be_newer_admit_the_name() {
-        let unknown = by(AuthorKind::User, "a");
-        assert!(
-            !unknown.admits(&[1; 32], false)
-                && unknown.admits(&[2; 32], false)
-                && !unknown.admits(&[2; 32], true)
-        );
-        let known = Revocation {
-            shared_token: Some([2; 32]),
-            ..unknown
-        };
-        assert!(!known.admits(&[2; 32], true) && known.admits(&[3; 32], true));
+        let revocation = by(AuthorKind::User, "a");
+        assert!(!revocation.admits(&[1; 32]) && revocation.admits(&[2; 32]));
     }
 
     #[test]

@@ -1,0 +1,54 @@
+//! Adds the token in `agent_ca.token_file` to the cluster's agent tokens.
+
+use std::time::Duration;
+
+use tiercel_state::{AgentTokenChange, Author, AuthorKind, UserAction, UserActionError};
+use tracing::{info, warn};
+
+use crate::{Api, ApiError};
+
+/// Delay between attempts while the cluster has no leader.
+const RETRY_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Preloads this member's agent token, if it has one. Retries until the cluster can commit.
+pub async fn preload_agent_token(api: Api) {
+    let Some(hash) = api.auth.agent_token else {
+        return;
+    };
+    while ensure_preloaded(&api).await.is_err() || api.operations.catch_up().await.is_err() {
+        tokio::time::sleep(RETRY_INTERVAL).await;
+    }
+
+    api.view.read(&mut |state| {
+        if state.agent_tokens().all(|(_, token)| token.hash != hash) {
+            warn!(
+                "the token in `agent_ca.token_file` was revoked or replaced, and admits no agents; \
+                 write a new token to the file and restart, or remove the key"
+            );
+        }
+    });
+}
+
+/// Commits this member's agent token unless the cluster already knows it. Handlers that depend on
+/// the token call this too, because a request can arrive before [`preload_agent_token`] is done.
+pub(crate) async fn ensure_preloaded(api: &Api) -> Result<(), ApiError> {
+    let Some(hash) = api.auth.agent_token else {
+        return Ok(());
+    };
+    let mut is_known = false;
+    api.view
+        .read(&mut |state| is_known = state.knows_agent_token(&hash));
+    if is_known {
+        return Ok(());
+    }
+
+    let author = Author::new(AuthorKind::Member, &*api.node_name);
+    let action = UserAction::ChangeAgentToken(AgentTokenChange::Preload { hash });
+    match api.view.apply_user_action(author, action).await? {
+        Ok(()) => info!("preloaded the token in `agent_ca.token_file`"),
+        // Another member was faster.
+        Err(UserActionError::Exists) => {}
+        Err(error) => warn!(%error, "failed to preload the token in `agent_ca.token_file`"),
+    }
+    Ok(())
+}
