@@ -205,6 +205,13 @@ mod tests {
     }
 
     #[test]
+    fn user_update_needs_a_consistent_change() {
+        assert!(!parses("user update ada"));
+        assert!(!parses("user update ada --disable --enable"));
+        assert!(parses("user update ada --role analyst --enable"));
+    }
+
+    #[test]
     fn groups_accept_singular_and_plural() {
         let commands = [
             "agent list",

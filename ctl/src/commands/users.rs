@@ -25,16 +25,6 @@ pub(crate) enum UserCommand {
     Add(NewUserArguments),
     /// List users.
     List,
-    /// Reject logins and tokens of a user, and end all sessions.
-    Disable {
-        /// Name of the user.
-        name: String,
-    },
-    /// Accept logins and tokens of a disabled user again.
-    Enable {
-        /// Name of the user.
-        name: String,
-    },
     /// Delete a user with all sessions and tokens.
     Delete {
         /// Name of the user.
@@ -49,17 +39,33 @@ pub(crate) enum UserCommand {
         #[arg(long, value_name = "FILE")]
         password_file: Option<PathBuf>,
     },
-    /// Change the role of a user. All sessions end; tokens lose permissions, but gain none.
-    SetRole {
+    /// Change a user's role or scope, or disable or enable the user.
+    Update {
         /// Name of the user.
         name: String,
-        /// New role.
-        #[arg(value_parser = ROLES)]
-        role: String,
-        /// New scope: condition that all visible alerts match; '' for all alerts.
-        #[arg(long, value_name = "CONDITION")]
-        scope: Option<String>,
+        #[command(flatten)]
+        change: UserChangeArguments,
     },
+}
+
+#[derive(Debug, Clone, Args)]
+#[group(required = true)]
+pub(crate) struct UserChangeArguments {
+    /// New role. All sessions end; tokens lose permissions, but gain none.
+    #[arg(long, value_parser = ROLES)]
+    role: Option<String>,
+
+    /// New scope: condition that all visible alerts match; '' for all alerts.
+    #[arg(long, value_name = "CONDITION")]
+    scope: Option<String>,
+
+    /// Reject the user's logins and tokens, and end all sessions.
+    #[arg(long)]
+    disable: bool,
+
+    /// Accept a disabled user's logins and tokens again.
+    #[arg(long, conflicts_with = "disable")]
+    enable: bool,
 }
 
 #[derive(Debug, Clone, Args)]
@@ -148,27 +154,15 @@ pub(crate) async fn run(
             let Users { users } = client.get(USERS, &[]).await?;
             output.list(&users, user_table, "no users")
         }
-        UserCommand::Disable { name } => {
+        UserCommand::Update { name, change } => {
             let change = UserChange {
-                disabled: Some(true),
-                ..UserChange::default()
+                role: change.role.as_deref().map(Into::into),
+                scope: change.scope.clone(),
+                disabled: (change.disable || change.enable).then_some(change.disable),
             };
-            update(client, name, &change, "disabled").await
-        }
-        UserCommand::Enable { name } => {
-            let change = UserChange {
-                disabled: Some(false),
-                ..UserChange::default()
-            };
-            update(client, name, &change, "enabled").await
-        }
-        UserCommand::SetRole { name, role, scope } => {
-            let change = UserChange {
-                role: Some(role.as_str().into()),
-                scope: scope.clone(),
-                disabled: None,
-            };
-            update(client, name, &change, "changed").await
+            let Empty {} = client.patch(&user_path(name), &change).await?;
+            message(&format!("updated user {name}"));
+            Ok(())
         }
         UserCommand::Delete { name } => {
             let Empty {} = client.delete(&user_path(name), &[]).await?;
@@ -191,18 +185,6 @@ pub(crate) async fn run(
 
 fn user_path(name: &str) -> String {
     format!("{USERS}/{}", segment(name))
-}
-
-/// Changes a user, and confirms the change with the verb `done`.
-async fn update(
-    client: &Client,
-    name: &str,
-    change: &UserChange,
-    done: &str,
-) -> anyhow::Result<()> {
-    let Empty {} = client.patch(&user_path(name), change).await?;
-    message(&format!("{done} user {name}"));
-    Ok(())
 }
 
 /// Runs `token ...`.
