@@ -26,11 +26,6 @@ pub(crate) enum ConfigCommand {
         #[arg(value_name = "VERSION")]
         number: Option<u64>,
     },
-    /// Show what `apply` would change.
-    Diff {
-        /// An aggregator.yaml, or its shared sections; - for standard input.
-        file: PathBuf,
-    },
     /// Apply the shared sections of a file to all aggregators.
     Apply {
         /// An aggregator.yaml, or its shared sections; - for standard input.
@@ -66,7 +61,6 @@ pub(crate) async fn run(
     let client = || Client::new(connection);
     match command {
         ConfigCommand::Show { number } => show(&client()?, *number, output).await,
-        ConfigCommand::Diff { file } => apply(&client()?, file, true, output).await,
         ConfigCommand::Apply { file, dry_run } => apply(&client()?, file, *dry_run, output).await,
         ConfigCommand::History => history(&client()?, output).await,
         ConfigCommand::Rollback { number, dry_run } => {
