@@ -391,29 +391,11 @@ need_debian_image() {
     trixie "$tools/trixie"
 }
 
-# The Debian 13 that each host of the lab boots.
-need_lab_image() {
-  local packages=systemd-sysv,dbus,dbus-user-session,libpam-systemd,openssh-server,openssh-client,sudo
-  packages+=,cron,at,anacron,logrotate,procps,iproute2,tmux,screen,apache2,curl,ca-certificates
-  ! is_installed "$tools/lab" "$packages" || return 0
-  say "installing: Debian 13 to $tools/lab"
-  as_root rm -rf "$tools/lab"
-  as_root mmdebstrap --quiet --variant=minbase --include="$packages" trixie "$tools/lab"
-  echo "$packages" | as_root tee "$tools/lab/installed" >/dev/null
-}
-
-# The Debian 13 in which public tests and the workloads of real tools run. It boots only a few
-# services; a workload starts the others that it needs.
-need_detection_image() {
-  local packages
-  packages=$(grep -v '^#' "$(dirname "$0")/detection/packages.txt" | xargs | tr ' ' ,)
-  ! is_installed "$tools/detection" "$packages" || return 0
-  say "installing: Debian 13 with many tools to $tools/detection"
-  as_root rm -rf "$tools/detection"
-  as_root mmdebstrap --quiet --variant=minbase --include="$packages" \
-    --chrooted-customize-hook='rm -rf /etc/systemd/system/*.wants /etc/cron.d/*; systemctl enable ssh cron rsyslog' \
-    trixie "$tools/detection"
-  echo "$packages" | as_root tee "$tools/detection/installed" >/dev/null
+need_images() { # need_images NAME...
+  local build name
+  build=$(dirname "$0")/hosts/build-image.sh
+  mkdir -p "$tools/images"
+  for name in "$@"; do "$build" --check "$name" || as_root "$build" "$name"; done
 }
 
 need_mdbook() { command -v mdbook >/dev/null || need_conda_packages mdbook mdbook=0.5; }
@@ -478,8 +460,8 @@ case $purpose in
   build) ;;
   cross) need_rust_for_arm64 ;;
   benign) need_debian_image ;;
-  lab) need_lab_image ;;
-  detection) need_detection_image ;;
+  lab) need_images lab ;;
+  detection) need_images detection ;;
   kernels)
     need_qemu qemu-system-x86 qemu-system-x86_64
     if boots_arm64; then need_qemu qemu-system-arm qemu-system-aarch64; fi
@@ -502,7 +484,10 @@ case $purpose in
     need_arm64_lists
     for architecture in amd64 arm64; do APT_CONFIG=$tools/apt/config install_system_files $architecture; done
     ;;
-  test-packages) docker compose version >/dev/null 2>&1 || need_conda_packages compose docker-compose ;;
+  test-packages)
+    need_images debian-11 debian-12
+    docker compose version >/dev/null 2>&1 || need_conda_packages compose docker-compose
+    ;;
   cluster)
     need_cargo_tool nextest cargo-nextest
     need_conda_packages cluster kubernetes=1.34 kubernetes-helm etcd coredns traefik=3 prometheus # Debian's has no discovery for Kubernetes
@@ -517,7 +502,7 @@ case $purpose in
     install_python_tools
     install_small_servers
     [ "$purpose" = test ] || install_large_servers
-    [ "$purpose" = test ] || need_lab_image
+    [ "$purpose" = test ] || need_images lab
     command -v helm >/dev/null || need_conda_packages kubernetes kubernetes-helm ||
       say "helm is not available; the tests of the chart will be skipped"
     # Debian's package would start a server that listens on all addresses.

@@ -73,7 +73,7 @@ def run(test, atomics, rule_sets):
     shell, commands = script_of(test, atomics)
     technique = test["id"].split("#")[0]
 
-    with boot(atomics) as machine:
+    with boot("detection", atomics, [f"--bind-ro={atomics}:/mnt"]) as machine:
         machine.write("/srv/test", commands)
         machine.must_run(f"mkdir /srv/atomics; cp -r /mnt/{technique} /srv/atomics")
         machine.must_run(test.get("prepare", "true"))

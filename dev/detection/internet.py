@@ -1,10 +1,10 @@
 """Stands in for all hosts that a throw-away machine can reach.
 
-    internet.py DIRECTORY ATOMICS
+    internet.py DIRECTORY DOWNLOADS
 
-Every name has the same address. The web server answers requests for the files of Atomic Red Team
-from the directory ATOMICS, and all other requests with a harmless script. Each request is appended
-to DIRECTORY/requests, so that a test can check what has left the machine.
+Every name has the same address. The web server serves a file from DOWNLOADS if the URL contains that
+directory's name, as in /atomics/FILE, and a harmless script otherwise. Each request is appended to
+DIRECTORY/requests, so that a test can check what has left the machine.
 
 The servers listen on all addresses, so they must run in a network namespace of their own.
 """
@@ -18,7 +18,7 @@ from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 
 DIRECTORY = Path(sys.argv[1])
-ATOMICS = Path(sys.argv[2])
+DOWNLOADS = Path(sys.argv[2])
 
 ADDRESS = "203.0.113.80"
 RESOLVERS = ["10.77.0.1", "8.8.8.8"]
@@ -37,9 +37,9 @@ class Handler(BaseHTTPRequestHandler):
         """The file `requests` is the log."""
 
     def do_GET(self):
-        _, is_atomic, path = self.path.partition("/atomics/")
-        is_served = is_atomic and ".." not in path and (ATOMICS / path).is_file()
-        self.respond((ATOMICS / path).read_bytes() if is_served else SCRIPT)
+        _, is_download, path = self.path.partition(f"/{DOWNLOADS.name}/")
+        is_served = is_download and ".." not in path and (DOWNLOADS / path).is_file()
+        self.respond((DOWNLOADS / path).read_bytes() if is_served else SCRIPT)
 
     def do_POST(self):
         self.rfile.read(int(self.headers.get("Content-Length", 0)))

@@ -1,8 +1,6 @@
-"""A throw-away Debian 13 with real agents, in which one test or one workload runs.
+"""A disposable test host with real agents, in which attacks and workloads run.
 
-The machine is a container of systemd-nspawn. It boots the image `.tools/detection` and keeps its
-changes in memory. Its network card leads to a second network namespace, in which `internet.py`
-stands in for all other hosts. Neither namespace has a route to this machine or beyond.
+`dev/hosts/hosts.sh` launches the host. On its gateway, `internet.py` stands in for all other hosts.
 """
 
 import contextlib
@@ -10,8 +8,6 @@ import json
 import os
 import secrets
 import shlex
-import shutil
-import signal
 import subprocess
 import sys
 import tempfile
@@ -21,14 +17,15 @@ from pathlib import Path
 
 HERE = Path(__file__).resolve().parent
 REPOSITORY = HERE.parent.parent
-IMAGE = REPOSITORY / ".tools/detection"
+LAUNCHER = REPOSITORY / "dev/hosts/hosts.sh"
 AGENT = Path(os.environ.get("TIERCEL_BIN_DIR", REPOSITORY / "target/debug")) / "tiercel-agent"
 
+HOST = "server"
 ADDRESS = "10.77.0.11"
 GATEWAY = "10.77.0.1"
 
 # The limits are long, because several machines boot at once, perhaps beside a compiler.
-BOOT_SECONDS = 120
+START_SECONDS = 120
 SCRIPT_SECONDS = 300
 
 
@@ -48,16 +45,13 @@ class Machine:
 
     def __init__(self, directory, init):
         self.directory = directory
-        self.init = init
         self.root = Path(f"/proc/{init}/root")
-        self.network = directory.name
         self.rule_sets = []
 
     def run(self, script):
         """Runs a script of bash as root, without a login. Returns the completed process."""
-        environment = ["PATH=/usr/sbin:/usr/bin", "HOME=/root", "LANG=C.UTF-8"]
-        enter = ["nsenter", f"--target={self.init}", "--all", "--root", "--wd"]
-        return run_script([*enter, "env", "-i", *environment, "bash", "-ec", f"cd; {script}"])
+        command = ["env", "LANG=C.UTF-8", "bash", "-ec", f"cd; {script}"]
+        return run_script([LAUNCHER, self.directory, "run", HOST, *command])
 
     def must_run(self, script):
         result = self.run(script)
@@ -66,15 +60,9 @@ class Machine:
 
     def log_in(self, command):
         """Runs a command in an SSH login of root from another host. Returns the completed process."""
-        options = ["BatchMode=yes", "LogLevel=error", "StrictHostKeyChecking=no"]
-        options += ["UserKnownHostsFile=/dev/null"]
-        ssh = ["ssh", "-F", "none", "-i", self.directory / "login"]
-        ssh += [f"-o{option}" for option in options]
-
         # Processes that the command leaves behind must not keep the connection open.
         detached = f"({command}) </dev/null >/run/output 2>&1; status=$?; cat /run/output; exit $status"
-        outside = ["ip", "netns", "exec", f"{self.network}-internet"]
-        return run_script([*outside, *ssh, f"root@{ADDRESS}", detached])
+        return run_script([LAUNCHER, self.directory, "login", f"root@{ADDRESS}", detached])
 
     def write(self, path, text):
         file = self.root / path.lstrip("/")
@@ -138,121 +126,44 @@ def is_about_the_test(alert):
 
 
 @contextlib.contextmanager
-def boot(atomics=None):
-    """Boots a machine. It can read the directory `atomics` of Atomic Red Team at /mnt."""
-    with contextlib.ExitStack() as cleanup:
-        # This name is also that of the machine, its namespaces and its cgroups.
-        network = f"tiercel-{secrets.token_hex(4)}"
-        directory = Path(tempfile.gettempdir(), network)
-        directory.mkdir(mode=0o700)
-        cleanup.callback(shutil.rmtree, directory)
-        create_network(network, cleanup)
-        create_keys(directory)
+def boot(image, downloads, options=()):
+    """Boots a machine with additional systemd-nspawn options, and destroys it afterward.
 
-        internet = [sys.executable, HERE / "internet.py", directory, atomics or directory]
-        start(["ip", "netns", "exec", f"{network}-internet", *internet], network, cleanup)
-        container = start(nspawn_command(network, atomics), f"{network}-machine", cleanup)
+    The fake internet serves the files in the `downloads` directory.
+    """
+    directory = Path(tempfile.gettempdir(), f"tiercel-{secrets.token_hex(4)}")
 
-        if not wait_until(lambda: init_of(container)):
-            raise RuntimeError("the machine has not started")
-        machine = Machine(directory, init_of(container))
-        if not wait_until(lambda: machine.run("systemctl is-active ssh.service").returncode == 0):
-            raise RuntimeError("the machine has not booted")
+    def hosts(*arguments):
+        return must_run(LAUNCHER, directory, *arguments)
 
-        machine.write("/etc/hosts", f"127.0.0.1 localhost\n{ADDRESS} server\n")
+    try:
+        hosts("create")
+        create_certificate(directory)
+        # The gateway answers for every address.
+        hosts("gateway", *"ip route add local default dev lo table main".split())
+        hosts("serve", "internet", sys.executable, HERE / "internet.py", directory, downloads)
+
+        hosts("add", HOST, image, ADDRESS)
+        hosts("boot", HOST, f"--bind-ro={AGENT}:/usr/bin/tiercel-agent", *options)
+        machine = Machine(directory, int(hosts("pid", HOST)))
+
         machine.write("/etc/resolv.conf", f"nameserver {GATEWAY}\n")
-        machine.write("/root/.ssh/authorized_keys", (directory / "login.pub").read_text())
+        machine.write("/root/.ssh/authorized_keys", (directory / "keys/login.pub").read_text())
         with open(machine.root / "etc/ssl/certs/ca-certificates.crt", "a") as trusted:
             trusted.write((directory / "internet.pem").read_text())
         yield machine
+    finally:
+        hosts("destroy")
 
 
-def create_network(network, cleanup):
-    internet = f"{network}-internet"
-    for namespace in network, internet:
-        must_run("ip", "netns", "add", namespace)
-        cleanup.callback(must_run, "ip", "netns", "delete", namespace)
-
-    for namespace, command in [
-        (internet, f"link add machine up type veth peer ens33 netns {network}"),
-        (internet, f"address add {GATEWAY}/24 dev machine"),
-        (internet, "link set lo up"),
-        # Every other address belongs to the stand-in too.
-        (internet, "route add local default dev lo table main"),
-        (network, "link set lo up"),
-        (network, "link set ens33 up"),
-        (network, f"address add {ADDRESS}/24 dev ens33"),
-        (network, f"route add default via {GATEWAY}"),
-    ]:
-        must_run("ip", "-n", namespace, *command.split())
-
-
-def create_keys(directory):
-    """Creates the key for logins, and the certificate of the web servers that tests contact."""
-    must_run("ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", directory / "login")
+def create_certificate(directory):
+    """Creates the TLS certificate for the web servers that tests contact."""
     must_run(
         *"openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -days 1".split(),
         *("-subj", "/CN=internet", "-keyout", directory / "internet.key"),
         *("-addext", "subjectAltName=DNS:raw.githubusercontent.com,DNS:github.com,DNS:file.io"),
         *("-out", directory / "internet.pem"),
     )
-
-
-def nspawn_command(network, atomics):
-    command = ["systemd-nspawn", "--quiet", f"--directory={IMAGE}", "--volatile=overlay"]
-    command += [f"--machine={network}", "--hostname=server", "--register=no", "--keep-unit"]
-    command += ["--console=pipe", f"--network-namespace-path=/run/netns/{network}"]
-    command += ["--resolv-conf=off", "--capability=CAP_BPF,CAP_PERFMON,CAP_NET_ADMIN"]
-    command += ["--system-call-filter=bpf perf_event_open fanotify_init fanotify_mark"]
-    command += [f"--bind-ro={AGENT}:/usr/bin/tiercel-agent"]
-    if atomics:
-        command += [f"--bind-ro={atomics}:/mnt"]
-    return [*command, "--boot"]
-
-
-def start(command, cgroup, cleanup):
-    """Starts a program in a cgroup of its own, whose processes are killed at the cleanup."""
-    directories = [hierarchy / cgroup for hierarchy in cgroup_hierarchies()]
-    for directory in directories:
-        directory.mkdir()
-
-    enter = "".join(f"echo $$ >{directory}/cgroup.procs; " for directory in directories)
-    process = subprocess.Popen(
-        ["sh", "-ec", enter + 'exec "$@"', "sh", *command],
-        stdin=subprocess.DEVNULL,
-        stdout=subprocess.DEVNULL,
-        start_new_session=True,
-    )
-    cleanup.callback(process.wait)
-    for directory in directories:
-        cleanup.callback(wait_until, lambda directory=directory: remove_cgroup(directory))
-    return process
-
-
-def cgroup_hierarchies():
-    """Returns the mount points of the cgroup hierarchies in which systemd keeps track of processes."""
-    mounts = [line.split() for line in Path("/proc/mounts").read_text().splitlines()]
-    return [
-        Path(point)
-        for _, point, kind, options, *_ in mounts
-        if kind == "cgroup2" or (kind == "cgroup" and "name=systemd" in options)
-    ]
-
-
-def remove_cgroup(directory):
-    """Kills the processes of a cgroup. Returns whether the cgroup could be removed already."""
-    for cgroup, _, _ in os.walk(directory, topdown=False):
-        with contextlib.suppress(OSError):
-            for pid in Path(cgroup, "cgroup.procs").read_text().split():
-                os.kill(int(pid), signal.SIGKILL)
-            os.rmdir(cgroup)
-    return not directory.exists()
-
-
-def init_of(container):
-    """Returns the PID that the systemd of a container has on this machine, if it runs."""
-    command = ["pgrep", "--exact", f"--parent={container.pid}", "systemd"]
-    return subprocess.run(command, capture_output=True, text=True).stdout.strip()
 
 
 def run_script(command):
@@ -273,10 +184,11 @@ def must_run(*command):
     result = subprocess.run(command, capture_output=True, text=True)
     if result.returncode != 0:
         raise RuntimeError(f"{command[0]} has failed: {result.stderr}")
+    return result.stdout
 
 
 def wait_until(condition):
-    deadline = time.monotonic() + BOOT_SECONDS
+    deadline = time.monotonic() + START_SECONDS
     while not condition():
         if time.monotonic() > deadline:
             return False

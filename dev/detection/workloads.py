@@ -16,6 +16,7 @@ from concurrent.futures import ThreadPoolExecutor
 import yaml
 from machine import HERE, REPOSITORY, RuleSet, boot
 
+MIRROR = REPOSITORY / ".tools/images/detection/var/cache/mirror"
 PRIORITIES = ["Emergency", "Alert", "Critical", "Error", "Warning", "Notice", "Informational", "Debug"]
 
 
@@ -39,7 +40,7 @@ def at_least(priority, alerts):
 
 def run(script, rule_sets):
     """Runs a workload. Returns its alerts for each set of rules, and what has gone wrong."""
-    with boot() as machine:
+    with boot("detection", MIRROR) as machine:
         machine.write("/srv/workload", (HERE / "functions.sh").read_text() + script.read_text())
         machine.must_run(". /srv/workload; prepare")
 

@@ -54,7 +54,7 @@ web() { # web [PORT]
   link=$(grep -om 1 '/login#link=[^ "]*' "$lab/log/aggregator.log")
   say "Web UI: https://localhost:$port$link"
   socat "TCP-LISTEN:$port,bind=127.0.0.1,reuseaddr,fork" \
-    "EXEC:ip netns exec $network socat - TCP\\:127.0.0.1\\:$api_port"
+    "EXEC:$repository/dev/hosts/hosts.sh $lab gateway socat - TCP\\:127.0.0.1\\:$api_port"
 }
 
 # Prints an alert with the name of its scenario and with its process and the ancestors, parent first.
@@ -90,7 +90,7 @@ record() { # record FILE
 case ${1:-} in
   up | down | record) ;;
   scenario | intrude | login | on | cron | outside | api | settle | alerts | received | web)
-    [ -d "$lab/run" ] || fail "the lab is not running; run 'make lab'"
+    [ -d "$lab/hosts" ] || fail "the lab is not running; run 'make lab'"
     ;;
   *)
     usage

@@ -9,10 +9,6 @@ lab=$(realpath -m "${TIERCEL_LAB_DIR:-$repository/.lab}")
 bin=$(realpath -m "${TIERCEL_BIN_DIR:-$repository/target/debug}")
 readonly lab bin
 
-# Namespaces and cgroups are named after the directory, so that several labs can run at once.
-network=tiercel-lab-$(cksum <<<"$lab" | cut -d ' ' -f 1)
-readonly network
-
 readonly hosts=(web-1 db-1 app-1)
 declare -rA host_addresses=(['web-1']=10.77.0.11 ['db-1']=10.77.0.12 ['app-1']=10.77.0.13)
 
@@ -27,33 +23,22 @@ fail() {
 }
 expect() { wait_until 60 "$@" || fail "no success within a minute: $*; the logs are in $lab/log"; }
 
+test_hosts() { "$repository/dev/hosts/hosts.sh" "$lab" "$@"; }
+
 outside() { # outside COMMAND...
-  ip netns exec "$network" env PATH="$bin:$PATH" no_proxy='*' NO_PROXY='*' \
+  test_hosts gateway env PATH="$bin:$PATH" \
     TIERCEL_SERVER="https://localhost:$api_port" TIERCEL_CA="$lab/certs/ca.pem" \
     TIERCEL_CERT="$lab/certs/client-admin.pem" TIERCEL_KEY="$lab/certs/client-admin.key" "$@"
 }
 
-# Prints the ID that the systemd of a host has on this machine.
-init_of() { # init_of HOST
-  [ -e "$lab/run/$1.pid" ] || fail "there is no host '$1'"
-  pgrep --exact --parent "$(cat "$lab/run/$1.pid")" systemd
-}
-
 # Prints the root directory of a host. Its agent does not see what this machine does there.
-root_of() { echo "/proc/$(init_of "$1")/root"; } # root_of HOST
+root_of() { echo "/proc/$(test_hosts pid "$1")/root"; } # root_of HOST
 
-on() { # on HOST COMMAND...
-  local init
-  init=$(init_of "$1") || return
-  nsenter --target "$init" --all --root --wd \
-    env -i PATH=/usr/sbin:/usr/bin HOME=/root TERM="${TERM:-dumb}" "${@:2}"
-}
+on() { test_hosts run "$@"; } # on HOST COMMAND...
 
 login() { # login CLIENT USER@HOST [COMMAND]
   local source=${clients[$1]:?is not a client} user=${2%@*} host=${2#*@}
-  outside ssh -F none -b "$source" -i "$lab/keys/login" -o BatchMode=yes -o LogLevel=error \
-    -o StrictHostKeyChecking=no -o UserKnownHostsFile=/dev/null \
-    "$user@${host_addresses[$host]:?is not a host}" "${@:3}"
+  test_hosts login -b "$source" "$user@${host_addresses[$host]:?is not a host}" "${@:3}"
 }
 
 # Lets cron run a command at once instead of at the next full minute, and waits for its end. For
@@ -90,7 +75,8 @@ alerts() {
 
 # Requests a page from the status server of an agent.
 agent_status() { # agent_status HOST PATH
-  ip netns exec "$network-$1" curl --silent --fail --noproxy '*' "http://127.0.0.1:8765$2"
+  nsenter --target "$(test_hosts pid "$1")" --net \
+    curl --silent --fail --noproxy '*' "http://127.0.0.1:8765$2"
 }
 
 has_empty_spool() { # has_empty_spool HOST

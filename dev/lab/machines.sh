@@ -1,17 +1,16 @@
 # Starts and stops the network, the servers and the hosts of the lab.
 
-readonly image=$repository/.tools/lab
+readonly image=$repository/.tools/images/lab
 
 up() {
   [ "$(id -u)" = 0 ] || fail "the lab needs root"
-  [ -d "$image/etc/apache2" ] || fail "the image of the hosts is missing; run 'dev/setup.sh lab'"
+  [ -e "$image.recipe" ] || fail "the image of the hosts is missing; run 'dev/setup.sh lab'"
   [ -x "$bin/tiercel-agent" ] || fail "there are no programs in $bin; run 'make lab'"
   down
-  [ ! -e "$lab" ] || fail "$lab exists and is not a lab"
-  mkdir -p "$lab"/{run,log,certs,keys}
+  test_hosts create
 
   create_keys
-  create_network
+  add_outside_addresses
   start_servers
 
   local host starting=()
@@ -25,53 +24,11 @@ up() {
   say "The lab is running: ${hosts[*]}. Its files are in $lab."
 }
 
-down() {
-  [ -d "$lab/run" ] || return 0
-
-  local name hierarchy
-  for name in "${hosts[@]}" servers; do
-    expect kill_group "$name"
-  done
-  # A cgroup is busy until its killed processes have ended completely.
-  for hierarchy in $(cgroup_hierarchies); do
-    [ ! -d "$hierarchy/$network" ] || expect find "$hierarchy/$network" -depth -type d -delete
-  done
-  for name in "$network" "${hosts[@]/#/$network-}"; do
-    [ ! -e "/run/netns/$name" ] || ip netns delete "$name"
-  done
-  rm -rf "$lab"
-}
-
-# Prints the mount points of the cgroup hierarchies in which systemd keeps track of processes.
-cgroup_hierarchies() {
-  awk '$3 == "cgroup2" || ($3 == "cgroup" && $4 ~ /name=systemd/) { print $2 }' /proc/mounts
-}
-
-# Replaces this shell by a program that has a cgroup of its own, by which `down` finds it.
-exec_in_group() { # exec_in_group NAME COMMAND...
-  local hierarchy
-  for hierarchy in $(cgroup_hierarchies); do
-    mkdir -p "$hierarchy/$network/$1"
-    echo $BASHPID >"$hierarchy/$network/$1/cgroup.procs"
-  done
-  exec setsid "${@:2}" </dev/null
-}
-
-# Kills the processes of a cgroup. Succeeds when there are none left.
-kill_group() { # kill_group NAME
-  local hierarchy processes=()
-  for hierarchy in $(cgroup_hierarchies); do
-    [ -d "$hierarchy/$network/$1" ] || continue
-    mapfile -t -O ${#processes[@]} processes \
-      < <(find "$hierarchy/$network/$1" -name cgroup.procs -exec cat {} +)
-  done
-  [ ${#processes[@]} -gt 0 ] || return 0
-  kill -KILL "${processes[@]}"
-  return 1
-}
+down() { test_hosts destroy; }
 
 create_keys() {
   local certs=("$bin/tiercel-certs") host
+  mkdir "$lab/certs"
   {
     "${certs[@]}" init --dir "$lab/certs" --trust-domain lab
     "${certs[@]}" issue aggregator one --dir "$lab/certs"
@@ -79,30 +36,15 @@ create_keys() {
     for host in "${hosts[@]}"; do "${certs[@]}" issue agent "$host" --dir "$lab/certs"; done
   } >"$lab/log/certs.log"
 
-  # People log in with the first key. The web server copies files to db-1 with the second one.
-  ssh-keygen -q -t ed25519 -N '' -C login -f "$lab/keys/login"
+  # The web server uses this key to copy files to db-1.
   ssh-keygen -q -t ed25519 -N '' -C web -f "$lab/keys/web"
   echo not-a-key >"$lab/keys/pagerduty"
 }
 
-# Connects the hosts to a bridge in a network namespace that has no route to anywhere else.
-create_network() {
-  local address host
-  ip netns add "$network"
-  ip -n "$network" link set lo up
-  ip -n "$network" link add bridge up type bridge
-  ip -n "$network" address add "$gateway/24" dev bridge
+add_outside_addresses() {
+  local address
   for address in "${clients[@]}" "$download_server"; do
-    ip -n "$network" address add "$address" dev bridge
-  done
-
-  for host in "${hosts[@]}"; do
-    ip netns add "$network-$host"
-    ip -n "$network" link add "$host" up master bridge type veth peer eth0 netns "$network-$host"
-    ip -n "$network-$host" link set lo up
-    ip -n "$network-$host" link set eth0 up
-    ip -n "$network-$host" address add "${host_addresses[$host]}/24" dev eth0
-    ip -n "$network-$host" route add default via "$gateway"
+    test_hosts gateway ip address add "$address" dev bridge
   done
 }
 
@@ -119,25 +61,13 @@ cluster:
 YAML
 
   touch "$lab/received.jsonl"
-  exec_in_group servers ip netns exec "$network" \
-    python3 "$scripts/server.py" "$lab/received.jsonl" "$image/usr/bin/sleep" \
-    >"$lab/log/server.log" 2>&1 &
-  exec_in_group servers ip netns exec "$network" env no_proxy='*' NO_PROXY='*' \
-    "$bin/tiercel-aggregator" run --config "$lab/aggregator.yaml" >"$lab/log/aggregator.log" 2>&1 &
-  disown -a
+  test_hosts serve server python3 "$scripts/server.py" "$lab/received.jsonl" "$image/usr/bin/sleep"
+  test_hosts serve aggregator "$bin/tiercel-aggregator" run --config "$lab/aggregator.yaml"
 }
 
-# Boots a host. Its changes to the image are kept in memory.
 start_host() { # start_host HOST
-  exec_in_group "$1" systemd-nspawn --quiet --directory "$image" --volatile=overlay \
-    --machine "$network-$1" --hostname "$1" --register=no --keep-unit --console=pipe \
-    --network-namespace-path "/run/netns/$network-$1" --resolv-conf=off \
-    --capability=CAP_BPF,CAP_PERFMON,CAP_NET_ADMIN \
-    --system-call-filter='bpf perf_event_open fanotify_init fanotify_mark' \
-    --bind-ro "$bin/tiercel-agent:/usr/bin/tiercel-agent" \
-    --boot >"$lab/log/$1.log" 2>&1 &
-  echo $! >"$lab/run/$1.pid"
-  expect on "$1" systemctl is-active --quiet multi-user.target
+  test_hosts add "$1" lab "${host_addresses[$1]}"
+  test_hosts boot "$1" --bind-ro "$bin/tiercel-agent:/usr/bin/tiercel-agent"
 
   copy_files "$1"
   on "$1" bash /root/lab/provision.sh "$1" >>"$lab/log/$1.log" 2>&1 ||

@@ -1,5 +1,4 @@
-# A container of Debian with systemd, for the tests of the packages. They run in the root of the
-# repository.
+# A single test host for the package tests, which run in the repository root.
 
 readonly drop_in=etc/systemd/system/tiercel-agent.service.d/test.conf
 
@@ -9,41 +8,26 @@ fail() {
   exit 1
 }
 
+test_hosts() { dev/hosts/hosts.sh "$directory" "$@"; }
+inside() { test_hosts run web-1 "$@"; } # inside COMMAND...
+
 stop() {
   [ $? -eq 0 ] || inside journalctl --no-pager --lines 20 --unit 'tiercel-*' || true
-  kill "$container" 2>/dev/null || true
-  wait "$container" 2>/dev/null || true
-  rm -rf "$root"
+  test_hosts destroy
 }
 
-# Starts the container with these files in /root, and waits for its systemd. It has its own loopback
-# interface and no other network. Its root directory is in the variable `root`.
-start() { # start DEBIAN_RELEASE FILE...
-  local base=$PWD/target/debian-$1
-  root=$base-test
+# Boots the host with these files in /root, and sets `root` to its root directory.
+start() { # start IMAGE FILE...
+  directory=$PWD/target/hosts-$1
+  root=$directory/hosts/web-1/root
 
-  [ -e "$base/etc" ] ||
-    mmdebstrap --quiet --variant=minbase --include=systemd-sysv,dbus,curl "$1" "$base"
-  rm -rf "$root"
-  cp -a "$base" "$root"
+  test_hosts destroy
+  trap stop EXIT
+  test_hosts create
+  test_hosts add web-1 "$1" 10.77.0.11
   cp -r "${@:2}" "$root/root/"
   echo '127.0.0.1 localhost aggregator-1.example.org' >"$root/etc/hosts"
-  echo web-1 >"$root/etc/hostname"
-  systemd-nspawn --quiet --directory "$root" --register=no --keep-unit --private-network \
-    --console=pipe \
-    --capability=CAP_BPF,CAP_PERFMON \
-    --system-call-filter='bpf perf_event_open fanotify_init fanotify_mark' \
-    --boot </dev/null >"$root.log" 2>&1 &
-  container=$!
-  trap stop EXIT
-  expect inside systemctl is-active --quiet multi-user.target
-}
-
-# Runs a command in the container.
-inside() {
-  local init
-  init=$(pgrep -P "$container")
-  nsenter -t "$init" -a -r -w env -i PATH=/usr/sbin:/usr/bin:/sbin:/bin "$@"
+  test_hosts boot web-1
 }
 
 expect() { wait_until 120 "$@" || fail "no success within 2 minutes: $*"; }

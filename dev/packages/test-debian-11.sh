@@ -20,7 +20,7 @@ if [ -n "$programs" ]; then
   TIERCEL_BIN_DIR=$programs TIERCEL_PACKAGE_DIR=$packages deploy/packages/build.sh agent-deb
 fi
 compgen -G "$packages/tiercel-agent_*.deb" >/dev/null || fail "no packages; run 'make packages'"
-start bullseye $packages/tiercel-agent_*.deb
+start debian-11 $packages/tiercel-agent_*.deb
 
 say 'install on Debian 11'
 inside sh -c 'dpkg --install /root/tiercel-agent_*.deb' || fail 'Debian 11 refuses the package'

@@ -2,81 +2,41 @@
 # Follows the tutorials for hosts literally, with the packages in target/packages, on five new hosts
 # with systemd. Each command is typed in an SSH login of root. Any alert that the tutorials do not
 # announce fails the test, and so does any warning, also after all hosts were restarted.
-#
-# The hosts boot the image of the lab, and use its network and its cgroups.
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 export TIERCEL_LAB_DIR=$PWD/target/tutorials
 source dev/lab/lib.sh
-source dev/lab/machines.sh
 
 readonly aggregators=(aggregator-1 aggregator-2 aggregator-3) machines=(aggregator-1 aggregator-2 aggregator-3 web-1 web-2)
 readonly announced='Test of the receiver chat|Sensitive file read by unexpected program|Payment key read|Tiercel internal: rules changed'
 
-address_of() { sed -n "s/ $1\..*//p" "$lab/hosts"; } # address_of MACHINE
+address_of() { sed -n "s/ $1\..*//p" "$lab/etc-hosts"; } # address_of MACHINE
 patiently() { wait_until 180 "$@" || fail "no success within 3 minutes: $*"; }
 
-# Each machine has a copy of the image that outlasts a restart, and only its own processes are visible in it.
 create_machine() { # create_machine MACHINE
-  local root=$lab/$1/root
-  # Five machines that share a disk would make `cluster doctor` warn of that disk.
-  mount --mkdir -t tmpfs tmpfs "$lab/$1"
-  mkdir "$lab/$1"/{upper,work,root}
-  mount -t overlay -o "lowerdir=$image,upperdir=$lab/$1/upper,workdir=$lab/$1/work" overlay "$root"
+  local root=$lab/hosts/$1/root
+  test_hosts add "$1" lab "$(address_of "$1")"
   cp target/packages/tiercel*.deb "$root/root/"
   install -D -m 600 "$lab/keys/login.pub" "$root/root/.ssh/authorized_keys"
-  cp "$lab/hosts" "$root/etc/hosts"
-  echo "$1" >"$root/etc/hostname"
+  cp "$lab/etc-hosts" "$root/etc/hosts"
   # Nothing but the tutorials may happen.
   rm -rf "$root"/etc/systemd/system/{timers.target.wants,multi-user.target.wants/{apache2,anacron,cron}.service}
-
-  ip netns add "$network-$1"
-  ip -n "$network" link add "$1" up master bridge type veth peer eth0 netns "$network-$1"
-  ip -n "$network-$1" link set eth0 up
-  ip -n "$network-$1" link set lo up
-  ip -n "$network-$1" address add "$(address_of "$1")/24" dev eth0
 }
 
-boot() {
-  local machine
-  for machine in "${machines[@]}"; do
-    exec_in_group "$machine" systemd-nspawn --quiet --directory "$lab/$machine/root" \
-      --machine "$network-$machine" --hostname "$machine" --register=no --keep-unit --console=pipe \
-      --network-namespace-path "/run/netns/$network-$machine" --resolv-conf=off \
-      --capability=CAP_BPF,CAP_PERFMON,CAP_NET_ADMIN \
-      --system-call-filter='bpf perf_event_open fanotify_init fanotify_mark' \
-      --boot >>"$lab/log/$machine.log" 2>&1 &
-    echo $! >"$lab/run/$machine.pid"
-  done
-  for machine in "${machines[@]}"; do
-    patiently on "$machine" systemctl is-active --quiet multi-user.target
-  done
-}
-
-shut_down() {
-  local machine
-  for machine in "${machines[@]}"; do kill "$(cat "$lab/run/$machine.pid")"; done
-  for machine in "${machines[@]}"; do
-    wait "$(cat "$lab/run/$machine.pid")" || true
-    expect kill_group "$machine"
-  done
+on_all_at_once() { # on_all_at_once boot|shutdown
+  printf '%s\n' "${machines[@]}" | xargs --max-procs=0 --max-args=1 dev/hosts/hosts.sh "$lab" "$1"
 }
 
 clean_up() {
   local machine status=$?
   for machine in "${machines[@]}"; do
     [ $status = 0 ] || on "$machine" journalctl --no-pager --grep 'WARN|ERROR' --lines 5 --unit 'tiercel-*' || true
-    expect kill_group "$machine"
-    umount --lazy --recursive "$lab/$machine" || true
-    ip netns delete "$network-$machine" || true
   done
-  down
+  test_hosts destroy
 }
 
 as_root() { # as_root MACHINE SCRIPT
-  outside ssh -F none -i "$lab/keys/login" -o BatchMode=yes -o LogLevel=error \
-    -o StrictHostKeyChecking=no -o UserKnownHostsFile=/dev/null "root@$(address_of "$1")" \
-    "set -eo pipefail; exec 2>&1; $2"
+  test_hosts login "root@$(address_of "$1")" "set -eo pipefail; exec 2>&1; $2"
 }
 
 # follow MACHINE TEXT [SED_SCRIPT]: runs the blocks of the tutorial that contain the text. The script
@@ -108,23 +68,18 @@ check_quiet() {
 }
 
 [ -e target/packages/SHA256SUMS ] || fail "no packages; run 'make packages'"
-mkdir -p "$lab"/{run,log,keys}
+test_hosts destroy
 trap clean_up EXIT
-ssh-keygen -q -t ed25519 -N '' -f "$lab/keys/login"
-echo '127.0.0.1 localhost' >"$lab/hosts"
+test_hosts create
+echo '127.0.0.1 localhost' >"$lab/etc-hosts"
 for number in "${!machines[@]}"; do
   echo "10.77.0.$((11 + number)) ${machines[$number]}.example.org ${machines[$number]}"
-done >>"$lab/hosts"
+done >>"$lab/etc-hosts"
 
-ip netns add "$network"
-ip -n "$network" link add bridge up type bridge
-ip -n "$network" address add "$gateway/24" dev bridge
 touch "$lab/received.jsonl"
-exec_in_group servers ip netns exec "$network" python3 dev/lab/server.py "$lab/received.jsonl" /dev/null \
-  >"$lab/log/server.log" 2>&1 &
-disown
+test_hosts serve server python3 dev/lab/server.py "$lab/received.jsonl" /dev/null
 for machine in "${machines[@]}"; do create_machine "$machine"; done
-boot
+on_all_at_once boot
 
 tutorial=hosts
 step 'install the packages'
@@ -179,8 +134,8 @@ for text in 'incidents acknowledge' 'incidents resolve'; do
 done
 
 step 'all hosts are restarted'
-shut_down
-boot
+on_all_at_once shutdown
+on_all_at_once boot
 for machine in web-1 web-2 aggregator-{1,2}; do
   patiently on "$machine" curl --silent --fail http://127.0.0.1:8765/readyz
 done

@@ -18,7 +18,7 @@ follow() {
 has_alert() { inside tiercelctl alerts list --rule 'Sensitive file read*' | grep -F "$1"; }
 
 [ -e target/packages/SHA256SUMS ] || fail "no packages; run 'make packages'"
-start bookworm target/packages/*
+start debian-12 target/packages/*
 say 'install'
 follow air-gapped
 inside sh -c 'apt install /root/tiercel*.deb'

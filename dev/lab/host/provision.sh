@@ -12,7 +12,6 @@ add_user() { # add_user NAME PUBLIC_KEY...
   echo "$1 ALL=(ALL) NOPASSWD: ALL" >"/etc/sudoers.d/$1"
 }
 
-hostname "$host"
 echo '127.0.0.1 localhost' | cat - hosts >/etc/hosts
 
 # Only the scenarios decide when something happens. They may restart cron as often as they like.

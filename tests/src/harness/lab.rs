@@ -33,7 +33,7 @@ impl Lab {
 
     /// Returns why the lab cannot run on this machine, if it cannot.
     pub fn missing_requirement() -> Option<String> {
-        if !in_repository(".tools/lab/installed").exists() {
+        if !in_repository(".tools/images/lab.recipe").exists() {
             return Some("the image of the lab is missing, run `dev/setup.sh lab`".to_owned());
         }
         missing_kernel_support()

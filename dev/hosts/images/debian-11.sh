@@ -1,0 +1,3 @@
+# A minimal Debian 11, for the package tests.
+release=bullseye
+packages+=(curl)

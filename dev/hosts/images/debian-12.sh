@@ -1,0 +1,3 @@
+# A minimal Debian 12, for the package tests.
+release=bookworm
+packages+=(curl)
