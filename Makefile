@@ -16,15 +16,13 @@ export TIERCEL_COMPAT_DIR ?= $(abspath $(firstword $(wildcard ../shared/data) .c
 PROFILE ?= measure
 # Duration of each fuzz target; 0 runs only the existing corpus.
 FUZZ_SECONDS ?= 600
-# Duration of test-benign.
-BENIGN_MINUTES ?= 60
 # First seed and number of seeds. A seed takes about a minute in chaos, a few seconds in sim.
 SEED ?= 1
 chaos: SEEDS ?= 20
 sim: SEEDS ?= 1000
 mutants: SEEDS ?= 300
 
-.PHONY: help setup build docs packages demo demo-stop lab lab-stop lab-record lifecycle test test-all test-unit test-packages test-kernels test-pod test-cluster test-falco-values test-benign test-workloads bench-detection chaos sim mutants bench bench-load bench-flood bench-sensor bench-cluster bench-web fuzz check check-format check-dependencies check-web fix
+.PHONY: help setup build docs packages demo demo-stop lab lab-stop lab-record lifecycle test test-all test-unit test-packages test-kernels test-pod test-cluster test-falco-values test-workloads bench-detection chaos sim mutants bench bench-load bench-flood bench-sensor bench-cluster bench-web fuzz check check-format check-dependencies check-web fix
 
 help: ## list targets
 	@grep -E '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed 's/:.*## /\t/' | expand -t 15
@@ -146,16 +144,10 @@ test-falco-values: ## change each default value of Falco's charts, from `make co
 	$(CARGO) build --locked -p tiercelctl
 	PATH="$$PATH:.tools/kubernetes/bin" .tools/bin/python tests/operations/helm/leaves.py target/debug/tiercelctl .compat-data/charts/*/values.yaml
 
-test-benign: ## run benign workloads for BENIGN_MINUTES (60), which add a user and a package to this machine for a moment; fails for a warning, or above 4 notices
-	@dev/setup.sh test
-	@dev/setup.sh benign
-	$(CARGO) build --locked -p tiercel-agent -p tiercel-loadtest
-	target/debug/tiercel-loadtest benign --minutes $(BENIGN_MINUTES)
-
-test-workloads: ## run common tools of servers in throw-away machines; fails if the default rules are not quiet (as root)
+test-workloads: ## check that benign workloads in disposable hosts raise no false alarms; MINUTES=60 loops them (as root)
 	@dev/setup.sh detection
 	$(CARGO) build --locked -p tiercel-agent
-	/usr/bin/python3 -B dev/detection/workloads.py
+	/usr/bin/python3 -B dev/detection/workloads.py $(addprefix --minutes ,$(MINUTES))
 
 bench-detection: ## score the default rules and Falco's with the tests in ATOMICS, a checkout of Atomic Red Team (as root)
 	@: $${ATOMICS:?see dev/detection/README.md}

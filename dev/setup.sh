@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Installs the missing dependencies for a purpose. It prints what it installs and never prompts.
 #
-#   setup.sh build|cross|test|test-all|benign|lab|detection|docs|packages|release|test-packages|cluster|kernels|fuzz|check|bench
+#   setup.sh build|cross|test|test-all|lab|detection|docs|packages|release|test-packages|cluster|kernels|fuzz|check|bench
 set -euo pipefail
 
 readonly purpose=${1:-build}
@@ -91,12 +91,7 @@ need_packages() {
     need mmdebstrap mmdebstrap
     need systemd-nspawn systemd-container
   fi
-  if [ "$purpose" = benign ]; then
-    need mmdebstrap mmdebstrap
-    need nginx nginx-light
-    need javac default-jdk-headless
-  fi
-  if [ "$purpose" = lab ] || [ "$purpose" = detection ] || [ "$purpose" = test-all ]; then
+  if [[ $purpose =~ ^(lab|detection|test|test-all)$ ]]; then
     need mmdebstrap mmdebstrap
     need ssh openssh-client
   fi
@@ -171,6 +166,7 @@ need_packages() {
     need redis-server redis-server
     need_postgresql
     need python3 python3
+    /usr/bin/python3 -c 'import yaml' 2>/dev/null || missing+=(python3-yaml)
     need aiosmtpd python3-aiosmtpd
     need rsyslogd rsyslog
     [ -n "$(find /usr/lib -path '*/rsyslog/lmnsd_ossl.so' -print -quit)" ] || missing+=(rsyslog-openssl)
@@ -378,19 +374,6 @@ QEMU_MODULE_DIR=$root/usr/$libraries/qemu exec "$(find "$root" -type f -name ld-
 END
 }
 
-# A Debian 13 that can be booted, with a user who logs in and uses sudo, a cron job, and packages to install again.
-need_debian_image() {
-  [ ! -e "$tools/trixie/var/cache/upgrades" ] || return 0
-  say "installing: Debian 13 to $tools/trixie"
-  as_root rm -rf "$tools/trixie"
-  as_root mmdebstrap --quiet --include=systemd-sysv,dbus,libpam-systemd,openssh-server,sudo,cron,logrotate,procps \
-    --chrooted-customize-hook='set -e; useradd -m ann; echo "ann ALL=NOPASSWD: ALL" > /etc/sudoers.d/ann
-      runuser -u ann -- ssh-keygen -q -t ed25519 -N "" -f /home/ann/.ssh/id_ed25519; cp /home/ann/.ssh/id_ed25519.pub /home/ann/.ssh/authorized_keys
-      echo "* * * * * ann touch /tmp/cron-ran" > /etc/cron.d/work
-      mkdir /var/cache/upgrades; cd /var/cache/upgrades; apt-get -qq download openssh-server sudo cron systemd libc-bin' \
-    trixie "$tools/trixie"
-}
-
 need_images() { # need_images NAME...
   local build name
   build=$(dirname "$0")/hosts/build-image.sh
@@ -459,9 +442,8 @@ install_rust
 case $purpose in
   build) ;;
   cross) need_rust_for_arm64 ;;
-  benign) need_debian_image ;;
   lab) need_images lab ;;
-  detection) need_images detection ;;
+  detection) need_images detection debian-13 ;;
   kernels)
     need_qemu qemu-system-x86 qemu-system-x86_64
     if boots_arm64; then need_qemu qemu-system-arm qemu-system-aarch64; fi
@@ -502,6 +484,7 @@ case $purpose in
     install_python_tools
     install_small_servers
     [ "$purpose" = test ] || install_large_servers
+    need_images detection-quick
     [ "$purpose" = test ] || need_images lab
     command -v helm >/dev/null || need_conda_packages kubernetes kubernetes-helm ||
       say "helm is not available; the tests of the chart will be skipped"
@@ -518,5 +501,5 @@ case $purpose in
       say "actionlint is not available; the workflow will not be checked"
     install_web_packages
     ;;
-  *) fail "unknown purpose '$purpose': expected build, cross, test, test-all, benign, lab, detection, docs, packages, release, test-packages, cluster, kernels, fuzz, check or bench" ;;
+  *) fail "unknown purpose '$purpose': expected build, cross, test, test-all, lab, detection, docs, packages, release, test-packages, cluster, kernels, fuzz, check or bench" ;;
 esac

@@ -39,7 +39,7 @@ Another 20 tests that deserve an alert were run once, and `make bench-detection`
 The default rules first missed a search for `.aws/credentials`, and were corrected. They still miss a shell that closes its connection
 before it becomes interactive. Of 4 harmless tests of the event-generator, one raises a notice.
 
-`make test-workloads` runs 21 kinds of ordinary work with real tools, such as Ansible, certbot, restic and PostgreSQL. None of them
+`make test-workloads` runs 45 kinds of ordinary work with real tools, such as Ansible, certbot, restic and PostgreSQL. None of them
 raises an error, and none raises a warning once [automation is declared](../tasks/automation.md).
 
 Other software can still raise false alarms. These were not run, but the conditions of the rules suggest that they do: the state transfer

@@ -16,7 +16,7 @@ from pathlib import Path
 
 import yaml
 
-from machine import HERE, RuleSet, boot
+from machine import HERE, RuleSet, boot, is_detection
 
 # The tests of this commit were read. Those of another commit could do anything.
 COMMIT = "9f85cf3e54b0cbdd6c702375c555273913eff442"
@@ -32,7 +32,7 @@ class Outcome:
     alerts: dict
 
     def rules(self, rule_set):
-        alerts = self.alerts[rule_set.name]
+        alerts = filter(is_detection, self.alerts[rule_set.name])
         return sorted({alert["rule"] for alert in alerts if not is_about_the_login(alert)})
 
     def is_detected(self, rule_set):

@@ -1,6 +1,24 @@
 # Functions for the scripts in `workloads`.
 
+# Defaults for the settings that README.md describes.
+repeatable=no
+reported=()
 prepare() { :; }
+
+# The fake internet serves the image's /var/cache/mirror here.
+readonly mirror=http://packages.example.org/mirror
+
+# Runs `work`. A repeatable workload starts in `workdir`, a new temporary directory.
+run_work() {
+  if [ $repeatable = yes ]; then
+    set -uo pipefail
+    workdir=$(mktemp -d)
+    trap 'rm -rf "$workdir"' EXIT
+    chmod 755 "$workdir"
+    cd "$workdir"
+  fi
+  (work)
+}
 
 # add_job NAME COMMAND: installs a command as the job of the timer NAME.timer.
 add_job() {
@@ -28,11 +46,45 @@ add_secrets() {
   echo '[default]' >/root/.aws/credentials
 }
 
+# Retries a command until it succeeds, for long enough to see a cron job run.
 eventually() { # eventually COMMAND...
-  local attempt
-  for attempt in {1..150}; do
+  local deadline=$((SECONDS + 80))
+  while ((SECONDS < deadline)); do
     if "$@" >/dev/null 2>&1; then return; fi
     sleep 0.2
   done
   "$@"
+}
+
+# Keeps container images off the host's root file system. It is an overlay, so the agent would see
+# their programs in an upper layer and report them as added to the container.
+mount_image_storage() { mount --mkdir -t tmpfs tmpfs "$1"; } # mount_image_storage DIRECTORY
+
+configure_podman() {
+  mount_image_storage /var/lib/containers
+  # A test host may have no cgroup controllers, so containers get no limits.
+  printf '%s\n' '[containers]' 'pids_limit = 0' '[engine]' 'cgroup_manager = "cgroupfs"' \
+    'runtime = "runc"' >/etc/containers/containers.conf
+  printf '%s\n' '[storage]' 'driver = "vfs"' 'graphroot = "/var/lib/containers/storage"' \
+    'runroot = "/run/containers/storage"' >/etc/containers/storage.conf
+}
+
+# Writes a Dockerfile and its files to the working directory.
+write_image_sources() {
+  cp "$(command -v busybox)" busybox
+  cat >entrypoint.sh <<'END'
+#!/bin/sh -e
+mkdir -p /etc/shop
+echo "listen 80" > /etc/shop/default.conf
+sed -i s/80/8080/ /etc/shop/default.conf
+exec sleep 0.2
+END
+  chmod +x entrypoint.sh
+  cat >Dockerfile <<'END'
+FROM scratch
+COPY busybox entrypoint.sh /bin/
+RUN ["/bin/busybox", "--install", "-s", "/bin"]
+RUN mkdir -p /usr/bin /etc && echo x=1 > /etc/shop.conf && cp /bin/busybox /usr/bin/true && /usr/bin/true
+ENTRYPOINT ["/bin/entrypoint.sh"]
+END
 }

@@ -16,11 +16,13 @@ import sys
 import threading
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
+from urllib.parse import unquote
 
 DIRECTORY = Path(sys.argv[1])
 DOWNLOADS = Path(sys.argv[2])
 
 ADDRESS = "203.0.113.80"
+PACKAGE_MIRROR = "packages.example.org"
 RESOLVERS = ["10.77.0.1", "8.8.8.8"]
 SCRIPT = b"#!/bin/sh\ntouch /tmp/payload-ran\n"
 TYPE_A = 1
@@ -37,9 +39,14 @@ class Handler(BaseHTTPRequestHandler):
         """The file `requests` is the log."""
 
     def do_GET(self):
-        _, is_download, path = self.path.partition(f"/{DOWNLOADS.name}/")
-        is_served = is_download and ".." not in path and (DOWNLOADS / path).is_file()
-        self.respond((DOWNLOADS / path).read_bytes() if is_served else SCRIPT)
+        _, is_download, path = unquote(self.path).partition(f"/{DOWNLOADS.name}/")
+        if is_download and ".." not in path and (DOWNLOADS / path).is_file():
+            self.respond((DOWNLOADS / path).read_bytes())
+        elif self.headers["Host"] == PACKAGE_MIRROR:
+            # apt probes for optional index files.
+            self.send_error(404)
+        else:
+            self.respond(SCRIPT)
 
     def do_POST(self):
         self.rfile.read(int(self.headers.get("Content-Length", 0)))

@@ -106,7 +106,7 @@ class Machine:
                 self.must_run(metrics + """ | grep -F 'component="response",state="ok"} 1'""")
 
     def stop_agents(self):
-        """Stops the agents, and returns the alerts about system calls and responses for each set of rules."""
+        """Stops the agents, and returns the alerts for each rule set."""
         # An agent evaluates all captured events before it exits.
         units = [f"agent-{number}" for number in range(len(self.rule_sets))]
         self.must_run(f"systemctl is-active {shlex.join(units)}; systemctl stop {shlex.join(units)}")
@@ -121,8 +121,12 @@ class Machine:
 
 def is_about_the_test(alert):
     """The agents of a machine see each other, which the only agent of a real host does not."""
-    is_about_an_agent = alert["output_fields"].get("proc.exepath") == "/usr/bin/tiercel-agent"
-    return alert["source"] in ("syscall", "response") and not is_about_an_agent
+    return alert["output_fields"].get("proc.exepath") != "/usr/bin/tiercel-agent"
+
+
+def is_detection(alert):
+    """Returns whether an alert comes from a rule or a policy, rather than from the agent itself."""
+    return alert["source"] in ("syscall", "response")
 
 
 @contextlib.contextmanager

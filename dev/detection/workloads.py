@@ -1,23 +1,40 @@
-"""Runs ordinary work with real tools, and checks that the default rules stay quiet.
+"""Runs benign workloads in disposable hosts, and checks that the default rules stay quiet.
 
-    workloads.py [--only NAME...] [--verbose]
-
-Each script in `workloads` runs in a machine of its own, under two agents. The first has the default
-rules alone, and must raise no error or worse. It has a dry-run policy for each critical rule, which
-must never apply. The second also has `declarations.yaml`, and must raise no warning or worse.
-README.md describes the functions that a script defines.
+README.md describes the checks, and how to write a workload.
 """
 
 import argparse
+import os
+import re
+import signal
 import sys
-from collections import Counter
+import time
+from collections import Counter, defaultdict
 from concurrent.futures import ThreadPoolExecutor
+from datetime import datetime, timezone
+from pathlib import Path
 
 import yaml
-from machine import HERE, REPOSITORY, RuleSet, boot
+from machine import HERE, REPOSITORY, RuleSet, boot, is_detection
 
-MIRROR = REPOSITORY / ".tools/images/detection/var/cache/mirror"
-PRIORITIES = ["Emergency", "Alert", "Critical", "Error", "Warning", "Notice", "Informational", "Debug"]
+IMAGES = (REPOSITORY / ".tools/images").resolve()
+PRIORITIES = ["Debug", "Informational", "Notice", "Warning", "Error", "Critical", "Alert", "Emergency"]
+
+# `make test` runs these, in the small `detection-quick` image.
+QUICK = "backup build-c build-image configure keys postgresql-backup version-control web-python".split()
+
+# A copy of `true` with a miner's name. Its alert proves that a quiet agent was still watching.
+CONTROL_PROGRAM = "/srv/xmrig"
+CONTROL_RULE = "Cryptocurrency miner started"
+
+# Some workloads start containers, or use the launcher to boot a nested host.
+NESTING_OPTIONS = [
+    "--system-call-filter=@keyring",
+    f"--bind-ro={REPOSITORY}/dev:/mnt/dev",
+    f"--bind-ro={IMAGES}:/mnt/.tools/images",
+]
+# With cgroup v1, container runtimes would find the controllers mounted read-only.
+os.environ["SYSTEMD_NSPAWN_UNIFIED_HIERARCHY"] = "1"
 
 
 def policies_for_critical_rules():
@@ -33,82 +50,167 @@ UNDECLARED = RuleSet("undeclared", True, policies=policies_for_critical_rules())
 DECLARED = RuleSet("declared", True, [HERE / "declarations.yaml"])
 
 
-def at_least(priority, alerts):
-    severe = PRIORITIES[: PRIORITIES.index(priority) + 1]
-    return [alert for alert in alerts if alert["priority"] in severe]
+class Workload:
+    """A script in `workloads`, and its results."""
+
+    def __init__(self, file):
+        self.name = file.stem
+        self.path = f"/srv/workloads/{self.name}"
+        self.script = (HERE / "functions.sh").read_text() + file.read_text()
+
+        # The script is parsed, because it must never run on this machine.
+        settings = dict(re.findall(r"^(repeatable|tolerated|alerts_max)=(\w+)$", self.script, re.M))
+        self.is_repeatable = settings["repeatable"] == "yes"
+        self.alerts_max = float(settings.get("alerts_max", "inf"))
+        self.tolerated = settings.get("tolerated")
+        if self.tolerated not in (None, "Notice", "Warning"):
+            sys.exit(f"{file}: `tolerated` must be Notice or Warning")
+
+        self.runs = 0
+        self.alerts = defaultdict(list)
+        self.problems = []
 
 
-def run(script, rule_sets):
-    """Runs a workload. Returns its alerts for each set of rules, and what has gone wrong."""
-    with boot("detection", MIRROR) as machine:
-        machine.write("/srv/workload", (HERE / "functions.sh").read_text() + script.read_text())
-        machine.must_run(". /srv/workload; prepare")
+def run_on_one_host(workloads, options):
+    rule_sets = [UNDECLARED]
+    if any(workload.tolerated == "Warning" for workload in workloads):
+        rule_sets.append(DECLARED)
+    if options.rules:
+        rule_sets.append(RuleSet("custom", False, options.rules))
+
+    image = "detection-quick" if options.quick else "detection"
+    with boot(image, IMAGES / image / "var/cache/mirror", NESTING_OPTIONS) as machine:
+        machine.must_run(f"cp /usr/bin/true {CONTROL_PROGRAM}")
+        for workload in workloads:
+            machine.write(workload.path, workload.script)
+            machine.must_run(f". {workload.path}; prepare")
 
         machine.start_agents(rule_sets)
-        result = machine.log_in("bash -ec '. /srv/workload; work'")
-        alerts = machine.stop_agents()
+        starts = work(machine, workloads, options.minutes)
+        collect_alerts(machine, starts)
 
-        problems = []
-        if result.returncode != 0:
-            problems.append(f"the work has failed: {result.stdout[-1500:]}")
-        if at_least("Error", alerts[UNDECLARED.name]):
-            problems.append("errors without declarations")
-        if any(alert["source"] == "response" for alert in alerts[UNDECLARED.name]):
-            problems.append("a policy for a critical rule has matched")
-        if at_least("Warning", alerts.get(DECLARED.name, [])):
-            problems.append("warnings in spite of the declarations")
-        if DECLARED in rule_sets:
-            problems += intrude(machine)
-    return alerts, problems
+        for workload in workloads:
+            workload.problems += check_alerts(workload)
+            workload.problems += intrude(machine, workload)
+    return workloads
 
 
-def intrude(machine):
-    """Runs the intrusion of a workload, if it has one. Returns the alerts that are missing."""
-    expected = machine.run('. /srv/workload; printf "%s\\n" "${reported[@]}"').stdout.splitlines()
+def work(machine, workloads, minutes):
+    """Runs the workloads in turn, repeating them if possible. Returns (start time, workload) pairs."""
+    deadline = time.monotonic() + minutes * 60
+    starts = []
+    while True:
+        for workload in workloads:
+            starts.append((now(), workload))
+            result = machine.log_in(f"bash -ec '. {workload.path}; run_work'")
+            workload.runs += 1
+            if result.returncode != 0:
+                workload.problems.append(f"exit status {result.returncode}: {result.stdout[-1500:]}")
+
+        can_repeat = all(workload.is_repeatable and not workload.problems for workload in workloads)
+        if not can_repeat or time.monotonic() >= deadline:
+            return starts
+
+
+def collect_alerts(machine, starts):
+    """Stops the agents, and assigns each alert to the workload that was running at the time."""
+    end = now()
+    machine.must_run(CONTROL_PROGRAM)
+    alerts = machine.stop_agents()
+
+    for rule_set in machine.rule_sets:
+        rules = {alert["rule"] for alert in alerts[rule_set.name]}
+        if rule_set.has_builtin_rules and CONTROL_RULE not in rules:
+            raise RuntimeError(f"the {rule_set.name} agent did not report {CONTROL_PROGRAM}")
+
+        for alert in alerts[rule_set.name]:
+            is_control = Path(CONTROL_PROGRAM).name in str(alert)
+            is_shutdown = alert["time"] > end and not is_detection(alert)
+            if is_control or is_shutdown:
+                continue
+            started = (workload for start, workload in reversed(starts) if start <= alert["time"])
+            next(started, starts[0][1]).alerts[rule_set.name].append(alert)
+
+
+def now():
+    """Returns the time as a string that can be compared with an alert's `time`."""
+    return datetime.now(timezone.utc).strftime("%Y-%m-%dT%H:%M:%S.%f")
+
+
+def check_alerts(workload):
+    undeclared = workload.alerts[UNDECLARED.name]
+    if any_above(workload.tolerated, undeclared):
+        yield f"alerts above {workload.tolerated}" if workload.tolerated else "unexpected alerts"
+    if len(undeclared) > workload.alerts_max * workload.runs:
+        yield "more alerts than `alerts_max`"
+    if any(alert["source"] == "response" for alert in undeclared):
+        yield "a response policy matched"
+    if any_above("Notice", workload.alerts[DECLARED.name]):
+        yield "warnings despite the declarations"
+
+
+def any_above(priority, alerts):
+    """With no priority, every alert counts."""
+    tolerated = PRIORITIES[: PRIORITIES.index(priority) + 1] if priority else []
+    return any(alert["priority"] not in tolerated for alert in alerts)
+
+
+def intrude(machine, workload):
+    """Runs a workload's intrusion, if it has one. Returns a problem for each missing alert."""
+    expected = machine.run(f'. {workload.path}; printf "%s\\n" "${{reported[@]}}"').stdout.splitlines()
     if not any(expected):
         return []
 
     machine.must_run("rm -f /run/agent-*/alerts")
     machine.start_agents([DECLARED])
-    output = machine.log_in("bash -c '. /srv/workload; intrude'").stdout
+    output = machine.log_in(f"bash -c '. {workload.path}; intrude'").stdout
     rules = {alert["rule"] for alert in machine.stop_agents()[DECLARED.name]}
     return [
-        f"the intruder has not raised `{rule}`, but {sorted(rules)}: {output[-500:]}"
+        f"the intruder raised {sorted(rules)} instead of `{rule}`: {output[-500:]}"
         for rule in expected
         if rule not in rules
     ]
 
 
-def print_alerts(name, alerts, is_verbose):
-    for (priority, rule), count in Counter((it["priority"], it["rule"]) for it in alerts).items():
-        print(f"    {name}: {count} x {priority}: {rule}")
-        examples = [alert["output"] for alert in alerts if alert["rule"] == rule]
-        for output in examples[: 3 if is_verbose else 0]:
-            print(f"        {output.partition(' | ')[2][:420]}")
+def print_result(workload, is_verbose):
+    runs = f" ({workload.runs} runs)" if workload.runs > 1 else ""
+    print(f"{workload.name}{runs}: {'; '.join(workload.problems) or 'passed'}")
+
+    for name, alerts in workload.alerts.items():
+        for (priority, rule), count in Counter((it["priority"], it["rule"]) for it in alerts).items():
+            print(f"    {name}: {count} x {priority}: {rule}")
+            examples = [alert["output"] for alert in alerts if alert["rule"] == rule]
+            for output in examples[: 3 if is_verbose or workload.problems else 0]:
+                print(f"        {output[:600]}")
+    sys.stdout.flush()
 
 
 def main():
+    files = {file.stem: file for file in sorted((HERE / "workloads").glob("*.sh"))}
+
     parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
-    parser.add_argument("--only", nargs="+", metavar="NAME")
-    parser.add_argument("--verbose", action="store_true", help="print examples of the alerts")
+    subset = parser.add_mutually_exclusive_group()
+    subset.add_argument("--only", nargs="+", choices=files, metavar="NAME", help="run these workloads")
+    subset.add_argument("--quick", action="store_true", help="run the subset that `make test` runs")
+    parser.add_argument("--minutes", type=int, default=0, help="loop the repeatable workloads this long")
+    parser.add_argument("--rules", nargs="+", type=Path, metavar="FILE", help="also count these rules' alerts")
+    parser.add_argument("--verbose", action="store_true", help="print examples of tolerated alerts")
     options = parser.parse_args()
 
-    scripts = sorted((HERE / "workloads").glob("*.sh"))
-    scripts = [script for script in scripts if not options.only or script.stem in options.only]
-    if not scripts:
-        sys.exit("there is no such workload")
+    names = QUICK if options.quick else options.only or files
+    workloads = [Workload(files[name]) for name in names]
+    groups = [[workload for workload in workloads if workload.is_repeatable]]
+    groups += [[workload] for workload in workloads if not workload.is_repeatable]
 
-    failed = []
+    # The default action would leave the hosts running.
+    signal.signal(signal.SIGTERM, lambda *_: sys.exit("terminated"))
     with ThreadPoolExecutor(max_workers=3) as pool:
-        results = pool.map(lambda script: run(script, [UNDECLARED, DECLARED]), scripts)
-        for script, (alerts, problems) in zip(scripts, results):
-            print(f"{script.stem}: {'; '.join(problems) or 'passed'}", flush=True)
-            for name in alerts:
-                print_alerts(name, alerts[name], options.verbose)
-            if problems:
-                failed.append(script.stem)
+        for group in pool.map(lambda group: run_on_one_host(group, options), filter(None, groups)):
+            for workload in group:
+                print_result(workload, options.verbose)
 
-    print(f"{len(scripts) - len(failed)} of {len(scripts)} workloads have passed")
+    failed = [workload.name for workload in workloads if workload.problems]
+    print(f"{len(workloads) - len(failed)} of {len(workloads)} workloads passed")
     if failed:
         sys.exit(f"failed: {' '.join(failed)}")
 

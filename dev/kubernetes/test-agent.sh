@@ -3,8 +3,9 @@
 #   test-agent.sh falco-pod-agent.sh|confined-agent.sh [NEXTEST-ARGUMENT...]
 set -euo pipefail
 cd "$(dirname "$0")"
+# The benign workloads start their own agent in a test host.
 TIERCEL_TEST_AGENT=$PWD/$1 exec cargo nextest run --locked --no-fail-fast --success-output never \
   --retries 0 -p tiercel-tests \
   --test attacks --test-threads 1 \
-  -E 'not test(/^self_protection::/) | test(accesses_to_the_agent) | test(share_one_sys_exit)' \
+  -E 'not test(/^self_protection::|::benign_workloads_/) | test(accesses_to_the_agent) | test(share_one_sys_exit)' \
   "${@:2}"

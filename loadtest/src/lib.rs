@@ -7,7 +7,6 @@
 //! - [`mod@bench`] measures the throughput, failover and memory of a cluster.
 //! - [`chaos`] injects faults into a cluster, and then checks that no alert was lost.
 //! - [`day`] sends the alerts of a realistic day, in which four attacks are hidden.
-//! - [`benign`] runs harmless workloads under the default rules and counts false positives.
 //!
 //! [`recorded`] has the real alerts that `bench` and `day` send.
 //!
@@ -15,7 +14,6 @@
 //! that starts clusters, agents and virtual networks is in `tiercel_tests::harness`.
 
 pub mod bench;
-pub mod benign;
 pub mod chaos;
 pub mod day;
 pub mod recorded;

@@ -3,7 +3,7 @@
 use std::process::ExitCode;
 
 use clap::{Parser, Subcommand};
-use tiercel_loadtest::{bench, benign, chaos, day, storm};
+use tiercel_loadtest::{bench, chaos, day, storm};
 use tiercel_tests::attacks;
 
 /// Run load and fault tests against real Tiercel programs.
@@ -31,17 +31,12 @@ enum Command {
     Day(day::DayArguments),
     /// Send alerts as a synthetic agent and print the counters.
     Storm(storm::StormArguments),
-    /// Run benign workloads under the default rules and count the alerts, all of which are false
-    /// positives. Installs and removes a package, creates and removes an account, and runs the
-    /// daily jobs of the machine: do not use on production machines.
-    Benign(benign::BenignArguments),
 }
 
 const EXAMPLES: &str = "Examples:
   tiercel-loadtest attacks --only reverse-shells
   tiercel-loadtest bench --only accept --only failover
   tiercel-loadtest chaos --seed 7 --seconds 30
-  tiercel-loadtest benign --minutes 10
   tiercel-loadtest day --aggregator localhost:5050 --http-input http://localhost:2801 --certs certs
   tiercel-loadtest storm --aggregator 127.0.0.1:5050 --ca ca.pem --certificate agent-web-1.pem --key agent-web-1.key --alerts 10000";
 
@@ -52,7 +47,6 @@ fn main() -> ExitCode {
         Command::Chaos(arguments) => chaos::run(&arguments),
         Command::Day(arguments) => day::run(&arguments),
         Command::Storm(arguments) => storm::run(&arguments),
-        Command::Benign(arguments) => benign::run(&arguments),
     };
     match outcome {
         Ok(()) => ExitCode::SUCCESS,

@@ -8,14 +8,13 @@
 )]
 
 use std::collections::{BTreeSet, HashMap};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
 use clap::ValueEnum;
 use regex::Regex;
 use serde_json::Value;
-use tiercel_loadtest::benign::{self, BenignArguments};
 use tiercel_tests::attacks::Suite;
 use tiercel_tests::harness::workloads::attack_steps::{AttackTest, rules_of};
 use tiercel_tests::harness::{binary, default_rules, missing_kernel_support, run_bounded, skip};
@@ -70,18 +69,6 @@ const BENIGN: &[(&str, &str)] = &[
         "other-user",
         "setpriv --reuid nobody --clear-groups id > /dev/null",
     ),
-];
-
-/// Short workloads without network access; `make test-benign` runs all of them for an hour.
-const WORKLOADS: [&str; 8] = [
-    "backup",
-    "build-c",
-    "build-image",
-    "configure",
-    "keys",
-    "postgresql",
-    "version-control",
-    "web-python",
 ];
 
 #[test]
@@ -291,29 +278,27 @@ fn benign_steps_trigger_no_alerts() {
     }
 }
 
+/// Runs the quick workloads in a disposable host. `make test-workloads` runs all of them.
 #[test]
 fn benign_workloads_trigger_no_alerts() {
     if let Some(why) = missing_kernel_support() {
         return skip("benign_workloads_trigger_no_alerts", &why);
     }
-    let arguments = BenignArguments {
-        minutes: 0,
-        once: true,
-        only: WORKLOADS.map(str::to_owned).to_vec(),
-        alerts_max: 0,
-        rules: Vec::new(),
-    };
-    let report = benign::run_workloads(&arguments).unwrap();
-    println!("{report}");
-    assert_eq!((report.alert_count(), report.failures()), (0, Vec::new()));
-    assert!(report.has_completed(), "all workloads were skipped");
-    for line in report
-        .to_string()
-        .lines()
-        .filter(|line| line.contains("SKIPPED"))
-    {
-        skip("benign workload", line);
+    let repository = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
+    let recipe = repository.join(".tools/images/detection-quick.recipe");
+    if !recipe.exists() {
+        let why = "the test-host image is missing; run `dev/setup.sh test`";
+        return skip("benign_workloads_trigger_no_alerts", why);
     }
+
+    let agent = binary("tiercel-agent").unwrap();
+    let status = Command::new("/usr/bin/python3")
+        .args(["-B", "dev/detection/workloads.py", "--quick"])
+        .current_dir(repository)
+        .env("TIERCEL_BIN_DIR", agent.parent().unwrap())
+        .status()
+        .unwrap();
+    assert!(status.success());
 }
 
 fn agent(arguments: &[&str]) -> std::process::Output {

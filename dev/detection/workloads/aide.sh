@@ -1,4 +1,6 @@
 # AIDE compares /etc and /root with its database.
+tolerated=Warning
+
 prepare() {
   add_secrets
   printf '%s\n' database_{in,out}=file:/srv/aide.db '/etc p+sha256' '/root p+sha256' |

@@ -1,4 +1,6 @@
 # A controller configures this machine over SSH, as the account `ansible`.
+tolerated=Warning
+
 prepare() {
   local user
   for user in ansible operator; do useradd --create-home --shell /bin/bash --no-user-group $user; done

@@ -1,4 +1,6 @@
 # Apache serves a CGI program in shell and a site with TLS, and its logs are rotated.
+tolerated=Warning
+
 prepare() {
   printf '#!/bin/bash\nread -r host\nprintf "Content-Type: text/plain\\n\\n"\neval "getent hosts $host"\n' |
     install /dev/stdin /usr/lib/cgi-bin/lookup

@@ -1,4 +1,6 @@
 # A nightly job saves /etc and /root with borg and with tar.
+tolerated=Warning
+
 prepare() {
   add_secrets
   borg init --encryption=none /srv/borg

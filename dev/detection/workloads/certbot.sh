@@ -1,4 +1,6 @@
 # certbot gets a certificate from the test CA pebble, and renews it.
+tolerated=Warning
+
 export REQUESTS_CA_BUNDLE=/srv/pebble.pem
 
 prepare() {

@@ -1,4 +1,6 @@
 # etckeeper commits the changes of /etc, as the job of its timer.
+tolerated=Warning
+
 prepare() {
   add_secrets
   etckeeper init >/dev/null

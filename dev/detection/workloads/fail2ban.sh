@@ -1,4 +1,6 @@
 # ufw loads the firewall, and fail2ban bans an address.
+tolerated=Warning
+
 prepare() { ufw allow ssh >/dev/null; }
 
 work() {

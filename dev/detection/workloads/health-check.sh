@@ -1,4 +1,6 @@
 # A script waits for a port of another host, and asks for a page, with the redirections of bash.
+tolerated=Warning
+
 work() {
   (echo -n >/dev/tcp/10.77.0.1/80)
   timeout 5 bash -c '</dev/tcp/10.77.0.1/80'

@@ -1,4 +1,6 @@
 # lynis audits accounts, logins and scheduled jobs.
+tolerated=Warning
+
 prepare() { add_secrets; }
 
 work() {

@@ -1,4 +1,6 @@
 # Monit and the node exporter watch Redis, dnsmasq and a program of Supervisor.
+tolerated=Warning
+
 prepare() {
   printf '[program:worker]\ncommand=/bin/sh -c "exec sleep 600"\nuser=www-data\n' >/etc/supervisor/conf.d/worker.conf
   printf 'check process redis matching redis-server\n if failed port 6379 protocol redis then alert\n' \

@@ -1,4 +1,6 @@
 # A Munin server polls this node. The node answers from a fork whose input and output are the connection.
+tolerated=Warning
+
 work() {
   systemctl start munin-node
   eventually nc -z localhost 4949

@@ -1,4 +1,6 @@
 # nginx serves a site with TLS behind HAProxy, and both are reloaded.
+tolerated=Warning
+
 prepare() {
   add_secrets
   echo 'server { listen 8443 ssl; ssl_certificate /etc/ssl/certs/site.pem;

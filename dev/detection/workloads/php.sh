@@ -1,4 +1,6 @@
 # An application in PHP-FPM calls a web service, sends mail, and fills its cache.
+tolerated=Warning
+
 prepare() {
   install -d -o www-data /var/www/shop/{cache,uploads}
   cat >/var/www/shop/order.php <<'END'

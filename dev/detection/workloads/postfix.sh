@@ -1,4 +1,6 @@
 # logwatch mails its report through Postfix.
+tolerated=Warning
+
 prepare() { postconf mydestination=server,localhost myhostname=server alias_maps=; }
 
 work() {

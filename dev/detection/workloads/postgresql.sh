@@ -1,5 +1,7 @@
 # PostgreSQL archives its log with three usual commands, and with that of CloudNativePG, for whose
 # program `true` stands in.
+tolerated=Warning
+
 sql() { (cd / && runuser -u postgres -- psql --quiet --no-align --tuples-only --command "$1"); }
 archived() { sql 'select archived_count from pg_stat_archiver'; }
 

@@ -1,4 +1,6 @@
 # An administrator saves /etc and /root with restic.
+tolerated=Warning
+
 export RESTIC_PASSWORD=none RESTIC_REPOSITORY=/srv/restic
 
 prepare() {

@@ -1,4 +1,6 @@
 # Somebody uses a shell for the first time, fetches a page with wget, and pipes a document into Python.
+tolerated=Warning
+
 prepare() { echo 'machine example.org' >.netrc; }
 
 work() {

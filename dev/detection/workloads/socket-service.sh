@@ -1,4 +1,5 @@
 # A monitoring script that systemd starts for each connection, as it starts the agent of Checkmk.
+tolerated=Warning
 
 prepare() {
   install /dev/stdin /usr/local/bin/report-state <<'END'

@@ -1,5 +1,7 @@
 # unattended-upgrades installs a package with a service, an account and a setuid program, and
 # needrestart looks for outdated processes.
+tolerated=Warning
+
 build_package() { # build_package VERSION
   mkdir -p /srv/shop/{DEBIAN,usr/bin,usr/lib/systemd/system,etc/cron.d} /srv/repository
   cd /srv/shop

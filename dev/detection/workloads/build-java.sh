@@ -1,12 +1,15 @@
 # Compiles, packs and runs a Java program that starts a child process.
-need javac jar java
-cat >Shop.java <<'END'
+repeatable=yes
+
+work() {
+  cat >Shop.java <<'END'
 public class Shop {
     public static void main(String[] arguments) throws Exception {
         System.exit(new ProcessBuilder("uname", "-r").inheritIO().start().waitFor());
     }
 }
 END
-javac -d classes Shop.java
-jar --create --file shop.jar --main-class Shop -C classes .
-java -jar shop.jar
+  javac -d classes Shop.java
+  jar --create --file shop.jar --main-class Shop -C classes .
+  java -jar shop.jar
+}

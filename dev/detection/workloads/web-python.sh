@@ -1,6 +1,8 @@
 # Python web server that starts a program for a request, with clients.
-need python3 curl
-cat >app.py <<'END'
+repeatable=yes
+
+work() {
+  cat >app.py <<'END'
 import http.server, json, subprocess, sys
 
 class Application(http.server.BaseHTTPRequestHandler):
@@ -16,10 +18,11 @@ class Application(http.server.BaseHTTPRequestHandler):
 
 http.server.ThreadingHTTPServer(("127.0.0.1", int(sys.argv[1])), Application).serve_forever()
 END
-port=$PORT
-python3 app.py "$port" &
-server=$!
-trap 'kill $server' EXIT
-until_true "curl -sf -o /dev/null http://127.0.0.1:$port/"
-for _ in $(seq 50); do curl -s -o /dev/null "http://127.0.0.1:$port/"; done
-curl -s "http://127.0.0.1:$port/uptime"
+  port=8000
+  python3 app.py "$port" &
+  server=$!
+  trap 'kill $server' EXIT
+  eventually curl -sf -o /dev/null http://127.0.0.1:$port/
+  for _ in $(seq 50); do curl -s -o /dev/null "http://127.0.0.1:$port/"; done
+  curl -s "http://127.0.0.1:$port/uptime"
+}

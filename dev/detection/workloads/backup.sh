@@ -1,0 +1,18 @@
+# Nightly backup: archive, checksum, copy, restore, and removal of the oldest.
+repeatable=yes
+
+work() {
+  mkdir data backups
+  for number in $(seq 100); do head -c 2k /dev/urandom >"data/$number"; done
+  for day in 1 2 3; do
+    tar -czf "backups/$day.tar.gz" data && (cd backups && sha256sum "$day.tar.gz" >"$day.sum")
+  done
+  rsync -a --delete backups/ mirror/
+  (cd mirror && sha256sum --quiet -c ./*.sum)
+  mkdir restored && tar -C restored -xzf mirror/3.tar.gz && diff -r data restored/data
+  rm mirror/1.*
+  # Without sensitive files, because the default rules report archives of them.
+  # The exit code 1 only says that another program has changed /etc meanwhile.
+  tar -czf etc.tar.gz --warning=no-file-changed --exclude=shadow* --exclude=gshadow* --exclude=opasswd --exclude=sudoers* \
+    --exclude=ssl --exclude='ssh_host_*_key' -C / etc || [ $? = 1 ]
+}

@@ -1,0 +1,13 @@
+# Builds an image that adds configuration and programs. Its entrypoint writes more configuration at
+# each start.
+repeatable=yes
+
+prepare() { configure_podman; }
+
+work() {
+  limits=(--ulimit nofile=1024:1024 --ulimit nproc=1000:1000 --network=none)
+  write_image_sources
+  podman build "${limits[@]}" -t localhost/benign-shop:v1 .
+  trap 'podman rmi -f localhost/benign-shop:v1 > /dev/null' EXIT
+  for _ in 1 2; do podman run --rm "${limits[@]}" localhost/benign-shop:v1; done
+}

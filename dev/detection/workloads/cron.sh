@@ -1,0 +1,13 @@
+# Starts cron, and waits for a job.
+repeatable=yes
+
+prepare() {
+  echo "* * * * * root df -h >/dev/null; find /srv -name '*.tmp' -mmin +60 -delete; date >>/srv/cron-ran" \
+    >/etc/cron.d/cleanup
+}
+
+work() {
+  rm -f /srv/cron-ran
+  systemctl restart cron
+  eventually test -s /srv/cron-ran
+}

@@ -1,0 +1,12 @@
+# Runs the daily maintenance jobs of the machine.
+repeatable=yes
+
+# These jobs aren't part of a stock Debian, and their tools have their own workloads.
+prepare() { rm /etc/cron.daily/{00logwatch,debsums,etckeeper,rkhunter}; }
+
+work() {
+  for job in /etc/cron.daily/*; do [ ! -x "$job" ] || timeout 100 "$job" || true; done
+  ldconfig
+  ! command -v update-ca-certificates >/dev/null || update-ca-certificates >/dev/null
+  ! command -v systemd-tmpfiles >/dev/null || systemd-tmpfiles --clean --prefix="$workdir" || true
+}
