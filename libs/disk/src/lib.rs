@@ -1,11 +1,12 @@
 //! Crash-safe file operations, and disk errors that tell the operator what to do.
 //!
 //! Use [`write_atomically`] to replace a file, or [`AtomicFile`] to stream the new content or check
-//! it first.
+//! it first. [`record`] is a format for append-only files.
 
 mod atomic_file;
 mod directory;
 mod error;
+pub mod record;
 
 pub use atomic_file::{
     AtomicFile, Durability, PRIVATE_FILE_MODE, TEMPORARY_EXTENSION, write_atomically,

@@ -17,10 +17,10 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant, SystemTime};
 
 use prost::Message as _;
+use tiercel_disk::record::{self, Parsed};
 use tiercel_disk::{Durability, PRIVATE_FILE_MODE, write_atomically};
 
 use tiercel_health::LOSS_SHOWN;
-use tiercel_proto::Sequence;
 use tiercel_proto::v1::JournalEntry;
 use tiercel_proto::v1::journal_entry::Kind;
 
@@ -30,7 +30,6 @@ use super::shares::Shares;
 use crate::clock::now;
 use crate::config::JournalConfig;
 use crate::health::components;
-use crate::uplink::spool::record::{self, Parsed};
 
 /// A block ends with the first entry that reaches this size.
 const BLOCK_BYTES: usize = 96 << 10;
@@ -54,7 +53,7 @@ const COMPRESSION_LEVEL: i32 = 1;
 const DISK_BLOCK_BYTES: u64 = 4_096;
 
 /// The sequences that a record can have: any time until the year 2112.
-const TIMES: Range<Sequence> = Sequence(0)..Sequence(1 << 52);
+const TIMES: Range<u64> = 0..1 << 52;
 
 /// How often the age of the segments is checked.
 const EXPIRY_INTERVAL: Duration = Duration::from_mins(1);
@@ -234,7 +233,7 @@ impl<'a> SegmentFile<'a> {
             if let Parsed::Record(record) = parsed {
                 offset += record.length();
                 blocks.push(Block {
-                    first_unix_micros: record.sequence.0,
+                    first_unix_micros: record.sequence,
                     bytes: record.payload,
                 });
                 continue;
@@ -284,7 +283,7 @@ impl BlockWriter {
             return Ok(());
         }
 
-        let sequence = Sequence(self.first_unix_micros);
+        let sequence = self.first_unix_micros;
         if self.is_compressed {
             let compressed = zstd::bulk::compress(&self.block, COMPRESSION_LEVEL)?;
             record::encode(sequence, &compressed, &mut self.records);
@@ -541,7 +540,7 @@ fn length_and_beginning(path: &Path) -> io::Result<Option<(u64, u64)>> {
     });
 
     match read {
-        Ok(length) => Ok(Some((length, record::claimed_sequence(&header).0))),
+        Ok(length) => Ok(Some((length, record::claimed_sequence(&header)))),
         Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::UnexpectedEof) => {
             Ok(None)
         }

@@ -5,12 +5,12 @@ use std::time::{Duration, Instant};
 
 use prost::Message;
 use tiercel_alert::Alert;
-use tiercel_disk::sync_directory;
-use tiercel_proto::{Lane, Sequence, v1};
+use tiercel_disk::{record, sync_directory};
+use tiercel_proto::{ALERT_BYTES_MAX, Lane, Sequence, v1};
 
+use super::Spool;
 use super::eviction::MEMORY_BYTES_MAX;
 use super::segment::Segment;
-use super::{Spool, record};
 
 /// Size at which a segment is closed: a full spool has few files, and evicting one drops only a
 /// small part of a lane.
@@ -30,6 +30,9 @@ const WRITE_BYTES_MAX: u64 = 64 * 1024;
 
 /// Time between a disk failure and the next attempt. Alerts are kept in memory until then.
 pub(super) const DISK_RETRY_INTERVAL: Duration = Duration::from_secs(5);
+
+// Every truncated alert must fit in one record.
+const _: () = assert!(ALERT_BYTES_MAX <= record::PAYLOAD_BYTES_MAX);
 
 impl Spool {
     /// Assigns sequences to the alerts and stores them. This cannot fail: if the disk fails, alerts
@@ -68,7 +71,7 @@ impl Spool {
 
         let write_bytes_max = self.segment_bytes_max(lane).min(WRITE_BYTES_MAX);
         let stream = self.current(lane);
-        record::encode(stream.next, &payload, records);
+        record::encode(stream.next.0, &payload, records);
         stream.next = stream.next.plus(1);
         if records.len() as u64 >= write_bytes_max {
             self.write(lane, records, now);
@@ -193,7 +196,7 @@ impl Spool {
 /// Returns the sequence of the first encoded record.
 fn first_sequence(records: &[u8]) -> Sequence {
     match record::parse(records) {
-        record::Parsed::Record(record) => record.sequence,
+        record::Parsed::Record(record) => Sequence(record.sequence),
         record::Parsed::Short { .. } | record::Parsed::Damaged => {
             unreachable!("the records were just encoded")
         }

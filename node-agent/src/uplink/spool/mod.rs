@@ -23,7 +23,6 @@ mod eviction;
 mod fallback_cursor;
 mod lock;
 mod reader;
-pub(crate) mod record;
 mod recovery;
 mod segment;
 mod skipped_ranges;

@@ -3,9 +3,9 @@
 use std::io;
 
 use prost::Message;
+use tiercel_disk::record::{self, Parsed};
 use tiercel_proto::{Sequence, v1};
 
-use super::record::{self, Parsed};
 use super::segment::{Segment, sequence_limit};
 
 /// Bytes to read at a time: a batch and the largest record after it.
@@ -90,7 +90,7 @@ impl Reader {
                     // starts one byte later, and accepts only sequences that can be in the rest.
                     let rest = segment.read_rest(position.offset)?;
                     let limit = sequence_limit(sequence, rest.len()).min(segment.end);
-                    match record::find(&rest, 1, sequence..limit) {
+                    match record::find(&rest, 1, sequence.0..limit.0) {
                         Some((start, _)) => position.offset += start as u64,
                         None => return Ok(Found::GapUntil(segment.end)),
                     }
@@ -125,11 +125,11 @@ impl Reader {
     fn step(&mut self, segment: &Segment, offset: u64, sequence: Sequence) -> io::Result<Step> {
         let bytes = self.window_at(segment, offset)?;
         Ok(match record::parse(bytes) {
-            Parsed::Record(record) if record.sequence < sequence => Step::Earlier {
+            Parsed::Record(record) if Sequence(record.sequence) < sequence => Step::Earlier {
                 length: record.length(),
             },
-            Parsed::Record(record) if record.sequence > sequence => Step::Gap {
-                until: record.sequence,
+            Parsed::Record(record) if Sequence(record.sequence) > sequence => Step::Gap {
+                until: Sequence(record.sequence),
             },
             Parsed::Record(record) => Step::Found {
                 alert: v1::Alert::decode(record.payload).ok(),

@@ -7,9 +7,8 @@ use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
 use tiercel_disk::PRIVATE_FILE_MODE;
+use tiercel_disk::record::{self, Parsed};
 use tiercel_proto::{Generation, Lane, Sequence, SpoolId};
-
-use super::record::{self, Parsed};
 
 const EXTENSION: &str = "segment";
 
@@ -297,18 +296,18 @@ fn scan(bytes: &[u8], first: Sequence) -> Scan {
     let mut offset = 0;
     loop {
         if let Parsed::Record(record) = record::parse(&bytes[offset..])
-            && record.sequence >= end
+            && Sequence(record.sequence) >= end
         {
-            end = record.sequence.plus(1);
+            end = Sequence(record.sequence).plus(1);
             offset += record.length();
             continue;
         }
 
         // There is no valid record here. Continue after the next valid one, if there is one.
         let remaining = bytes.len() - offset;
-        let plausible = end..sequence_limit(end, remaining);
+        let plausible = end.0..sequence_limit(end, remaining).0;
         if let Some((start, record)) = record::find(bytes, offset + 1, plausible) {
-            end = record.sequence.plus(1);
+            end = Sequence(record.sequence).plus(1);
             offset = start + record.length();
             continue;
         }

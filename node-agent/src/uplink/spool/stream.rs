@@ -7,10 +7,10 @@ use std::time::{Duration, Instant};
 
 use prost::Message;
 use tiercel_alert::{Alert, Timestamp};
+use tiercel_disk::record::{self, Parsed};
 use tiercel_proto::{AlertId, Envelope, Sequence, v1};
 
 use super::reader::{Found, Reader};
-use super::record::{self, Parsed};
 use super::segment::{Segment, StreamId};
 use super::skipped_ranges::{RuleCounts, SkipReason, SkippedRange, SkippedRanges};
 
@@ -443,7 +443,7 @@ fn rules_in(segment: &Segment, from: Sequence) -> RuleCounts {
     };
     let mut rest = bytes.as_slice();
     while let Parsed::Record(record) = record::parse(rest) {
-        if record.sequence >= from
+        if Sequence(record.sequence) >= from
             && let Ok(alert) = RuleOfAlert::decode(record.payload)
         {
             rules.add(&alert.rule, 1);

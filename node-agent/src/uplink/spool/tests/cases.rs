@@ -8,13 +8,14 @@ use std::time::{Duration, Instant};
 use expect_test::{Expect, expect};
 use tempfile::TempDir;
 use tiercel_alert::{Priority, Timestamp};
+use tiercel_disk::record;
 use tiercel_proto::{Generation, Lane, Sequence, v1};
 
 use super::{LIMITS, Simulation, alert};
 use crate::uplink::spool::append::DISK_RETRY_INTERVAL;
 use crate::uplink::spool::eviction::MEMORY_BYTES_MAX;
 use crate::uplink::spool::stream::{READ_RETRY_INTERVAL, READ_TIMEOUT};
-use crate::uplink::spool::{SkipReason, Spool, SpoolOptions, record};
+use crate::uplink::spool::{SkipReason, Spool, SpoolOptions};
 
 #[test]
 fn second_agent_in_the_same_directory_is_rejected() {

@@ -1,35 +1,33 @@
-//! The format of an alert in a segment, and the search for the next valid record after a damaged
-//! one. The journal has the same records, with blocks of entries as their payload.
+//! The checksummed records that make up the agent's spool and journal segments. After a damaged
+//! record, [`find`] locates the next valid one.
 //!
 //! ```text
 //! length u32 | crc32 u32 | sequence u64 | payload        (little endian; the checksum covers everything else)
 //! ```
 
-use tiercel_proto::Sequence;
-
 /// Size of the fields before the payload.
-pub(crate) const HEADER_BYTES: usize = 16;
+pub const HEADER_BYTES: usize = 16;
 
-/// Largest payload: alerts are truncated to this size.
-pub(crate) const PAYLOAD_BYTES_MAX: usize = tiercel_proto::ALERT_BYTES_MAX;
+/// Largest payload. A record that claims to be longer is damaged.
+pub const PAYLOAD_BYTES_MAX: usize = 256 << 10;
 
 /// A valid record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Record<'a> {
-    pub(crate) sequence: Sequence,
-    pub(crate) payload: &'a [u8],
+pub struct Record<'a> {
+    pub sequence: u64,
+    pub payload: &'a [u8],
 }
 
 impl Record<'_> {
     /// Returns the size on disk.
-    pub(crate) fn length(&self) -> usize {
+    pub fn length(&self) -> usize {
         HEADER_BYTES + self.payload.len()
     }
 }
 
 /// The result of reading a record.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) enum Parsed<'a> {
+pub enum Parsed<'a> {
     /// A valid record.
     Record(Record<'a>),
     /// The bytes end within the record. The record has `needed` bytes, if its length field is
@@ -39,17 +37,18 @@ pub(crate) enum Parsed<'a> {
     Damaged,
 }
 
-/// Appends a record to the buffer.
-pub(crate) fn encode(sequence: Sequence, payload: &[u8], buffer: &mut Vec<u8>) {
+/// Appends a record to the buffer. It can be read back only if the payload has between 1 and
+/// [`PAYLOAD_BYTES_MAX`] bytes.
+pub fn encode(sequence: u64, payload: &[u8], buffer: &mut Vec<u8>) {
     let length = u32::try_from(payload.len()).expect("payloads are limited to PAYLOAD_BYTES_MAX");
     buffer.extend_from_slice(&length.to_le_bytes());
-    buffer.extend_from_slice(&checksum(length, sequence.0, payload).to_le_bytes());
-    buffer.extend_from_slice(&sequence.0.to_le_bytes());
+    buffer.extend_from_slice(&checksum(length, sequence, payload).to_le_bytes());
+    buffer.extend_from_slice(&sequence.to_le_bytes());
     buffer.extend_from_slice(payload);
 }
 
 /// Reads the record at the start of the bytes.
-pub(crate) fn parse(bytes: &[u8]) -> Parsed<'_> {
+pub fn parse(bytes: &[u8]) -> Parsed<'_> {
     let Some((header, rest)) = bytes.split_first_chunk::<HEADER_BYTES>() else {
         return Parsed::Short {
             needed: HEADER_BYTES,
@@ -70,10 +69,7 @@ pub(crate) fn parse(bytes: &[u8]) -> Parsed<'_> {
             needed: HEADER_BYTES + size,
         },
         Some(payload) if checksum(length, sequence, payload) == expected => {
-            Parsed::Record(Record {
-                sequence: Sequence(sequence),
-                payload,
-            })
+            Parsed::Record(Record { sequence, payload })
         }
         Some(_) => Parsed::Damaged,
     }
@@ -82,14 +78,14 @@ pub(crate) fn parse(bytes: &[u8]) -> Parsed<'_> {
 /// Searches for the next valid record at or after `from` whose sequence is in the range. Returns
 /// its offset. A checksum is computed only where the sequence is plausible, so the search costs
 /// about one pass over the bytes.
-pub(crate) fn find(
+pub fn find(
     bytes: &[u8],
     from: usize,
-    sequences: std::ops::Range<Sequence>,
+    sequences: std::ops::Range<u64>,
 ) -> Option<(usize, Record<'_>)> {
     (from..bytes.len().saturating_sub(HEADER_BYTES)).find_map(|start| {
         let header = bytes[start..].first_chunk::<HEADER_BYTES>()?;
-        if !sequences.contains(&Sequence(Header::parse(header).sequence)) {
+        if !sequences.contains(&Header::parse(header).sequence) {
             return None;
         }
         match parse(&bytes[start..]) {
@@ -100,7 +96,7 @@ pub(crate) fn find(
 }
 
 /// Returns the length according to the header at the start of the bytes, which may be damaged.
-pub(super) fn claimed_length(bytes: &[u8]) -> Option<usize> {
+pub fn claimed_length(bytes: &[u8]) -> Option<usize> {
     let header = Header::parse(bytes.first_chunk()?);
     usize::try_from(header.length)
         .ok()
@@ -109,8 +105,8 @@ pub(super) fn claimed_length(bytes: &[u8]) -> Option<usize> {
 }
 
 /// Returns the sequence according to a header, which may be damaged.
-pub(crate) fn claimed_sequence(header: &[u8; HEADER_BYTES]) -> Sequence {
-    Sequence(Header::parse(header).sequence)
+pub fn claimed_sequence(header: &[u8; HEADER_BYTES]) -> u64 {
+    Header::parse(header).sequence
 }
 
 /// The fields before the payload, as they are on disk.
@@ -147,7 +143,7 @@ mod tests {
         let mut bytes = Vec::new();
         for sequence in 5..8 {
             encode(
-                Sequence(sequence),
+                sequence,
                 format!("payload {sequence}").as_bytes(),
                 &mut bytes,
             );
@@ -159,7 +155,7 @@ mod tests {
     fn record_is_read_back() {
         let bytes = three();
         let expected = Record {
-            sequence: Sequence(5),
+            sequence: 5,
             payload: b"payload 5",
         };
         assert_eq!(parse(&bytes), Parsed::Record(expected));
@@ -177,8 +173,8 @@ mod tests {
                 !matches!(parsed, Parsed::Record(_)),
                 "bit {bit}: {parsed:?}"
             );
-            let (start, next) = find(&flipped, 1, Sequence(6)..Sequence(8)).unwrap();
-            assert_eq!((start, next.sequence), (25, Sequence(6)), "bit {bit}");
+            let (start, next) = find(&flipped, 1, 6..8).unwrap();
+            assert_eq!((start, next.sequence), (25, 6), "bit {bit}");
         }
     }
 
@@ -196,6 +192,6 @@ mod tests {
     #[test]
     fn zeros_are_damaged() {
         assert_eq!(parse(&[0; 64]), Parsed::Damaged);
-        assert_eq!(find(&[0; 64], 0, Sequence(0)..Sequence(9)), None);
+        assert_eq!(find(&[0; 64], 0, 0..9), None);
     }
 }
