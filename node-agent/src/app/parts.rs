@@ -163,7 +163,13 @@ impl Parts {
         let responder = connect_responder(config, privileged.as_mut())?;
         if let Some(responder) = responder.clone() {
             let bundles = uplink.as_ref().map(UplinkHandle::bundles);
-            detector.set_response(Policies::new(responder, config, context.clone(), bundles));
+            detector.set_response(Policies::new(
+                responder,
+                config.capture.scope.clone(),
+                config.redactor.clone(),
+                context.clone(),
+                bundles,
+            ));
         }
         let detect = DetectActor::new(detector, dependencies);
 

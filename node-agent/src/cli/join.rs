@@ -108,7 +108,13 @@ pub(super) async fn join(arguments: &Arguments) -> anyhow::Result<bool> {
     // token shows that the cluster has another CA by now.
     let needs_certificate = match uplink {
         Some(uplink) if has_certificate(&tls, name) => {
-            let is_refused = is_refused(uplink).await;
+            let is_refused = is_refused(
+                &uplink.tls,
+                &uplink.aggregators,
+                uplink.server_name.as_deref(),
+                &uplink.spool.directory,
+            )
+            .await;
             is_refused.or_else(|| has_other_ca(arguments, &tls).then_some(true))
         }
         Some(_) | None => Some(true),

@@ -25,13 +25,12 @@ use tiercel_http_client::{HttpClient, HttpOptions, OptionError};
 use tiercel_oci::Reference;
 use tiercel_proto::bundle::{Labels, PublicKey};
 
-pub use crate::capture::Scope;
-use crate::containers::ApiServer;
-pub use crate::containers::ContainerOptions;
+use crate::capture::Scope;
+use crate::containers::{ApiServer, ContainerOptions};
+use crate::journal::JournalConfig;
+use crate::uplink::JoinConfig;
 pub use drop_policy::{DropAction, DropPolicy};
-pub use response::{
-    Policy, Protect, ResponderSettings, ResponseConfig, ResponseSection, RuleSelector,
-};
+pub use response::ResponseSection;
 pub use source::{AgentFile, ConfigSource};
 pub use tiercel_tls::TlsFiles;
 
@@ -88,19 +87,6 @@ pub struct Config {
     pub time_limit: Option<Duration>,
     /// Hashes of the keys as written, to find out which keys have changed since the start.
     pub keys: KeyHashes,
-}
-
-/// The record of what processes did.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct JournalConfig {
-    pub directory: PathBuf,
-    /// The size limit in bytes, at least 1 MiB.
-    pub max_size: u64,
-    pub max_age: Duration,
-    /// The file to which each entry is also appended as a line of JSON.
-    pub json_file: Option<PathBuf>,
-    /// The host name in the lines of `json_file`, and in the activity that is sent to the cluster.
-    pub hostname: String,
 }
 
 /// The settings of the web server that only `falco.yaml` has.
@@ -176,16 +162,6 @@ pub struct PullConfig {
     pub credentials_file: Option<PathBuf>,
     pub ca_file: Option<PathBuf>,
     pub plain_http: bool,
-}
-
-/// Where an agent without a certificate gets one.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct JoinConfig {
-    /// `host:port` of the API of an aggregator.
-    pub server: String,
-    pub token_file: PathBuf,
-    /// Name of the agent.
-    pub name: String,
 }
 
 /// Rules from the cluster.

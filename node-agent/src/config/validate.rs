@@ -20,11 +20,13 @@ use super::rules::rules;
 use super::values::{address, existing_file, network};
 use super::{
     BundlesConfig, CaptureConfig, CaptureSource, Config, DEFAULT_INDICATORS, DnsConfig, DropAction,
-    DropPolicy, FallbackConfig, JoinConfig, JournalConfig, KubernetesAuditConfig, Scope,
-    SelfProtectionConfig, SpoolConfig, TlsFiles, UplinkConfig, WebhookConfig, WebhookTls,
+    DropPolicy, FallbackConfig, KubernetesAuditConfig, SelfProtectionConfig, SpoolConfig, TlsFiles,
+    UplinkConfig, WebhookConfig, WebhookTls,
 };
-use crate::capture::CGROUP_RATE_LIMIT_DEFAULT;
+use crate::capture::{CGROUP_RATE_LIMIT_DEFAULT, Scope};
 use crate::containers::{ApiServer, ContainerOptions, RuntimeSockets};
+use crate::journal::JournalConfig;
+use crate::uplink::JoinConfig;
 
 /// The allowed sizes of a ring buffer. The kernel needs whole pages, and a size above 1 GiB is
 /// most likely a mistake in the unit.

@@ -17,6 +17,7 @@
 //! and leaves an entry of the kind `GAP`.
 
 mod backlog;
+mod config;
 mod entry;
 mod follower;
 mod recorder;
@@ -34,12 +35,12 @@ use std::time::Duration;
 use metrics::Counter;
 use tiercel_alert::Redactor;
 
-use crate::config::JournalConfig;
 use crate::enrich::Hashes;
 use crate::health::report_problem;
 use crate::metrics::counter_with;
 use crate::uplink::UplinkHandle;
 
+pub use config::JournalConfig;
 pub(crate) use entry::{have_same_origin, lasting_part, masked, origin_of};
 pub use recorder::{Recorder, Trigger};
 pub(crate) use search::search;

@@ -25,10 +25,10 @@ use tiercel_proto::v1::JournalEntry;
 use tiercel_proto::v1::journal_entry::Kind;
 
 use super::COMPONENT;
+use super::config::JournalConfig;
 use super::entry::{gap, micros};
 use super::shares::Shares;
 use crate::clock::now;
-use crate::config::JournalConfig;
 use crate::health::components;
 
 /// A block ends with the first entry that reaches this size.

@@ -12,13 +12,13 @@ use tiercel_proto::v1::journal_entry::Kind;
 use tiercel_proto::v1::{JournalEntry, JournalMatches, OriginFields};
 
 use super::backlog::{self, Wanted};
+use super::config::JournalConfig;
 use super::entry::{encode_origin, gap, micros};
 use super::follower::Follower;
 use super::recorder::Trigger;
 use super::search::{Needle, search};
 use super::store::Store;
 use crate::clock::now;
-use crate::config::JournalConfig;
 
 const SECOND: u64 = 1_000_000;
 const MINUTE: u64 = 60 * SECOND;

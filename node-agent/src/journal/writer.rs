@@ -18,13 +18,13 @@ use tiercel_proto::v1::activity_ack::Outcome;
 use tokio::sync::oneshot::{self, error::TryRecvError};
 use tokio_util::sync::CancellationToken;
 
+use super::config::JournalConfig;
 use super::entry::{EntryBuilder, gap, json_line, micros};
 use super::follower::{Follower, Progress};
 use super::recorder::{Action, Observation, Queue, Waiting};
 use super::store::Store;
 use super::{COMPONENT, Dependencies, backlog, lost_entries};
 use crate::clock::now;
-use crate::config::JournalConfig;
 use crate::enrich::{Hashes, Sha256};
 use crate::health::components;
 use crate::metrics::{counter, gauge};

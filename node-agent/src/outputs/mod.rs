@@ -39,6 +39,7 @@ use self::worker::{DROPPED, Worker};
 use crate::clock;
 use crate::config::{Format, OutputsConfig};
 use crate::internal_alert::{self, number, text};
+use crate::uplink::FallbackOutput;
 
 const FILE_REMOVED: &str = "Tiercel internal: output file removed";
 
@@ -157,16 +158,6 @@ impl Outputs {
         alerts
     }
 
-    /// Counts alerts that could not be queued because they are no longer available.
-    pub fn count_missing(&self, alerts: u64) {
-        self.counters.count_failed("missing", alerts);
-    }
-
-    /// Returns the number of alerts that were written or have failed, summed over the outputs.
-    pub fn completed(&self) -> u64 {
-        self.counters.completed()
-    }
-
     /// Writes the queued alerts and closes the outputs. Returns false if this was not finished by
     /// the deadline: a stopped reader of stdout can block the last line forever.
     pub fn finish(&mut self, deadline: Instant) -> bool {
@@ -180,6 +171,24 @@ impl Outputs {
             std::thread::sleep(FINISH_POLL_INTERVAL);
         }
         self.threads.drain(..).all(|thread| thread.join().is_ok())
+    }
+}
+
+impl FallbackOutput for Outputs {
+    fn try_send(&self, alerts: &[Alert]) {
+        Outputs::try_send(self, alerts);
+    }
+
+    fn count_missing(&self, alerts: u64) {
+        self.counters.count_failed("missing", alerts);
+    }
+
+    fn completed(&self) -> u64 {
+        self.counters.completed()
+    }
+
+    fn finish(&mut self, deadline: Instant) -> bool {
+        Outputs::finish(self, deadline)
     }
 }
 

@@ -13,13 +13,13 @@ use tiercel_proto::response::Record;
 use tokio_util::sync::CancellationToken;
 use tracing::{error, info};
 
+use super::config::ResponseConfig;
 use super::messages::{
     self, Command, Decision, Entry, Greeting, ReplyNumber, Report, Request, Status, Verdict,
 };
 use super::records::Records;
 use super::responder::{self, PROCESS_NAME};
 use super::{COMMAND, COMPONENT};
-use crate::config::ResponseConfig;
 use crate::helper::child_command;
 
 /// How long the agent waits for the responder, which loads BPF programs first.

@@ -1,5 +1,5 @@
 //! What the agent and the responder tell each other. The first message of the agent is the
-//! [`ResponderSettings`](crate::config::ResponderSettings), which the responder answers with a [`Greeting`].
+//! [`ResponderSettings`](crate::respond::ResponderSettings), which the responder answers with a [`Greeting`].
 
 use std::collections::BTreeMap;
 use std::io;

@@ -17,6 +17,7 @@
 //! Overflow policy: detection never waits for response. A request that finds no room is refused, and
 //! each refusal is counted in a record.
 
+mod config;
 mod handle;
 mod manual;
 mod messages;
@@ -25,6 +26,7 @@ mod records;
 mod responder;
 mod targets;
 
+pub use config::{Policy, Protect, ResponderSettings, ResponseConfig, RuleSelector};
 pub use handle::ResponderHandle;
 pub(crate) use handle::{ResponderProcess, report_problem, responder_pid};
 pub use policies::{Alerted, Policies};

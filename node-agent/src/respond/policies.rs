@@ -16,12 +16,12 @@ use tiercel_proto::response::{Action, Record, Target};
 use tracing::warn;
 
 use super::ResponderHandle;
+use super::config::Policy;
 use super::messages::{Cause, Command, Origin, Request, Verdict};
 use super::records::{self, Release};
 use super::targets::Suspect;
 use crate::capture::Scope;
 use crate::clock::now;
-use crate::config::{Config, Policy};
 use crate::enrich::Enricher;
 use crate::journal::{have_same_origin, origin_of};
 use crate::uplink::BundleExchange;
@@ -78,9 +78,12 @@ pub struct Policies {
 }
 
 impl Policies {
+    /// Compiles the policies. They act only on processes in `scope`, and only as dry runs while
+    /// `bundles` reports a rule bundle on trial.
     pub fn new(
         responder: ResponderHandle,
-        config: &Config,
+        scope: Scope,
+        redactor: Option<Redactor>,
         context: OutputContext,
         bundles: Option<BundleExchange>,
     ) -> Self {
@@ -96,8 +99,8 @@ impl Policies {
             policies: responder.config.policies.iter().map(compile).collect(),
             responder,
             context,
-            redactor: config.redactor.clone(),
-            scope: config.capture.scope.clone(),
+            redactor,
+            scope,
             bundles,
             trial_seen_at: None,
             offenders: HashMap::new(),

@@ -12,9 +12,9 @@ use tiercel_proto::journal::shorten;
 use tiercel_proto::response::{Action, Record, Target};
 use tiercel_proto::v1::OriginFields;
 
+use super::config::Protect;
 use super::messages::{ContainerNames, Entry, Identity, Instance, Reach, Subject};
 use super::responder::protection;
-use crate::config::Protect;
 use crate::journal::{masked, origin_of};
 
 /// Limit for a command line in the description of a target.

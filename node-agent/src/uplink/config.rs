@@ -1,9 +1,10 @@
 //! The settings of the uplink.
 
+use std::path::PathBuf;
+
 use tiercel_tls::TlsFiles;
 
 use super::spool::SpoolOptions;
-use crate::config::JoinConfig;
 
 /// The settings of the uplink, and the identity of the agent.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -24,4 +25,14 @@ pub struct UplinkConfig {
     pub boot_id: String,
     /// The release of the kernel, as `uname -r` prints it.
     pub kernel_release: String,
+}
+
+/// Where an agent without a certificate gets one.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct JoinConfig {
+    /// `host:port` of the API of an aggregator.
+    pub server: String,
+    pub token_file: PathBuf,
+    /// Name of the agent.
+    pub name: String,
 }

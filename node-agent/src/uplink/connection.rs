@@ -16,11 +16,11 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Streaming;
 
+use super::config::JoinConfig;
 use super::join::{REFUSED, awaits_renewal, has_certificate, join};
 use super::messages::{Attempt, ConnectionCommand, ConnectionEvent, WorkerCommand};
 use super::request_handler::SharedHandler;
 use super::state_machine::WINDOW_BATCHES_MAX;
-use crate::config::JoinConfig;
 use crate::health::components;
 
 /// The capacity of the queue of commands: the windows of all lanes, plus the greeting,

@@ -13,7 +13,6 @@ use tiercel_tls::{ClientTls, Credentials, Role, TlsFiles};
 use tonic::Code;
 
 use super::members::KnownMembers;
-use crate::config::UplinkConfig;
 
 /// With this code, aggregators refuse an agent that has to join again, for example because its
 /// certificate is revoked.
@@ -38,13 +37,18 @@ pub(super) fn awaits_renewal(tls: &TlsFiles, name: &str) -> bool {
 }
 
 /// Asks the aggregators whether they refuse the certificate, by opening an empty stream to each.
-/// Returns `None` if no aggregator responds.
-pub async fn is_refused(config: &UplinkConfig) -> Option<bool> {
-    let credentials = Credentials::load(config.tls.clone(), Role::Agent).ok()?;
+/// Members saved in `spool_directory` are asked too. Returns `None` if no aggregator responds.
+pub async fn is_refused(
+    tls: &TlsFiles,
+    aggregators: &[String],
+    server_name: Option<&str>,
+    spool_directory: &Path,
+) -> Option<bool> {
+    let credentials = Credentials::load(tls.clone(), Role::Agent).ok()?;
     let mut answer = None;
-    for address in KnownMembers::of(&config.spool.directory).with(&config.aggregators) {
+    for address in KnownMembers::of(spool_directory).with(aggregators) {
         let Ok(channel) = ClientTls::new(&credentials)
-            .connect(&address, config.server_name.as_deref())
+            .connect(&address, server_name)
             .await
         else {
             continue;

@@ -24,8 +24,8 @@ mod state_machine;
 mod tests;
 mod worker;
 
-pub use config::UplinkConfig;
-pub use fallback::Fallback;
+pub use config::{JoinConfig, UplinkConfig};
+pub use fallback::{Fallback, FallbackOutput};
 pub use handle::{StartError, UplinkHandle, start};
 pub use join::{has_certificate, is_refused, join};
 pub use metrics::{ConnectionState, NodeReport, UplinkMetrics, UplinkStatus};

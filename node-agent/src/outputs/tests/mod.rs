@@ -52,6 +52,34 @@ fn alerts_are_appended_to_the_file_in_order() {
     assert_eq!(fs::read_to_string(&path).unwrap(), "before\none\ntwo\n");
 }
 
+#[test]
+fn fallback_output_counts_written_and_missing_alerts() {
+    let folder = tempfile::tempdir().unwrap();
+    let path = folder.path().join("alerts.log");
+    let config = to_file(FileOutput {
+        path: path.clone(),
+        format: Format::Text,
+    });
+
+    let recorder = metrics_exporter_prometheus::PrometheusBuilder::new().build_recorder();
+    metrics::with_local_recorder(&recorder, || {
+        let output: &mut dyn FallbackOutput = &mut Outputs::start_fallback(&config).unwrap();
+        output.count_missing(3);
+        output.try_send(&[alert("one"), alert("two")]);
+        assert!(output.finish(soon()));
+        assert_eq!(output.completed(), 2);
+    });
+
+    assert_eq!(fs::read_to_string(&path).unwrap(), "one\ntwo\n");
+    let metrics = recorder.handle().render();
+    for line in [
+        "tiercel_agent_fallback_alerts_total{output=\"file\"} 2\n",
+        "tiercel_agent_fallback_alerts_failed_total{reason=\"missing\"} 3\n",
+    ] {
+        assert!(metrics.contains(line), "{metrics}");
+    }
+}
+
 fn text_file(path: &Path) -> Outputs {
     Outputs::start(&to_file(FileOutput {
         path: path.to_owned(),

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use super::ledger::Ledger;
 use crate::clock::boot_ns;
-use crate::config::ResponderSettings;
+use crate::respond::config::ResponderSettings;
 use crate::respond::messages::{Cause, Reach, Request, Verdict};
 
 /// After this time, an automatic action could hit something that has nothing to do with the event.

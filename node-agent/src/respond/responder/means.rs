@@ -13,8 +13,8 @@ use super::processes::{Processes, identify};
 use super::protection::{self, OwnPids};
 use crate::capture::kernel::ProcessIter;
 use crate::capture::kernel::isolation::{Isolation, Links};
-use crate::config::{Protect, ResponderSettings};
 use crate::host_files::has_host_pids;
+use crate::respond::config::{Protect, ResponderSettings};
 use crate::respond::messages::{Instance, Reach, Request, Subject, Verdict};
 
 const NO_CGROUP_KILL: &str = "killing a container needs cgroup.kill (Linux 5.14)";

@@ -37,9 +37,9 @@ use super::messages::{
 };
 use crate::capture::kernel::isolation::Links;
 use crate::clock::boot_ns;
-use crate::config::ResponderSettings;
 use crate::helper::{READING, become_child, keep_only};
 use crate::host_files::own_host_pid;
+use crate::respond::config::ResponderSettings;
 use crate::{memory, seccomp};
 
 pub(super) const PROCESS_NAME: &CStr = c"tiercel-respond";

@@ -9,7 +9,7 @@
 use tiercel_detection::event::INIT_PID;
 use tiercel_detection::event::cgroup::{is_managed_by_user, outermost_unit};
 
-use crate::config::Protect;
+use crate::respond::config::Protect;
 use crate::respond::messages::{ContainerNames, Identity, Subject};
 
 /// The directories in which only root installs programs, in distributions and on nodes of Kubernetes.

@@ -5,6 +5,7 @@ mod deadline;
 #[cfg(test)]
 mod tests;
 
+use std::fmt::Debug;
 use std::time::{Duration, Instant};
 
 use tiercel_alert::{Alert, FieldValue};
@@ -12,7 +13,6 @@ use tiercel_proto::{Envelope, Lane};
 
 use self::deadline::Deadline;
 use super::spool::{FallbackBatch, Spool};
-use crate::outputs::Outputs;
 
 /// How often alerts are written. The worker calls [`Fallback::tick`] at least as often.
 const INTERVAL: Duration = Duration::from_millis(500);
@@ -28,11 +28,26 @@ const LAST_ALERTS_MAX: usize = 4_096;
 /// How long the output may take to write the remaining alerts during shutdown.
 const FINISH_TIMEOUT: Duration = Duration::from_secs(1);
 
+/// Where a [`Fallback`] writes overdue alerts.
+pub trait FallbackOutput: Debug + Send {
+    /// Queues alerts without blocking.
+    fn try_send(&self, alerts: &[Alert]);
+
+    /// Counts alerts that left the spool before they could be written.
+    fn count_missing(&self, alerts: u64);
+
+    /// Returns how many of the queued alerts have been written or have failed.
+    fn completed(&self) -> u64;
+
+    /// Writes the queued alerts and closes the output. Returns false if the deadline passes first.
+    fn finish(&mut self, deadline: Instant) -> bool;
+}
+
 /// The fallback output and its progress.
 #[derive(Debug)]
 pub struct Fallback {
     after: Duration,
-    output: Outputs,
+    output: Box<dyn FallbackOutput>,
     deadline: Deadline,
     next_at: Instant,
     /// Alerts sent to the output.
@@ -43,10 +58,10 @@ pub struct Fallback {
 impl Fallback {
     /// Creates a fallback that writes each critical alert to `output` unless it is acked within
     /// `after`. For alerts of earlier runs, this time starts at `now`.
-    pub fn new(after: Duration, output: Outputs, now: Instant) -> Self {
+    pub fn new(after: Duration, output: impl FallbackOutput + 'static, now: Instant) -> Self {
         Self {
             after,
-            output,
+            output: Box::new(output),
             deadline: Deadline::new(after, now),
             next_at: now,
             sent: 0,

@@ -1,27 +1,49 @@
-//! The fallback output with a real spool and a file, and without a cluster.
+//! The fallback output with a real spool and without a cluster.
 
 use std::fs;
 use std::path::Path;
+use std::sync::Arc;
 
-use metrics_exporter_prometheus::PrometheusBuilder;
-use serde_json::Value;
+use parking_lot::Mutex;
 use tempfile::TempDir;
 use tiercel_alert::{Priority, Timestamp};
 use tiercel_proto::{AlertId, Generation, Lane, Sequence};
 
 use super::*;
-use crate::config::{FileOutput, Format, OutputsConfig};
 use crate::uplink::spool::{BatchLimits, SpoolOptions};
 
 const AFTER: Duration = Duration::from_secs(60);
 
-/// Longest wait for the output.
-const TIMEOUT: Duration = Duration::from_secs(20);
+/// An output that writes instantly. Clones share their contents.
+#[derive(Debug, Clone, Default)]
+struct MemoryOutput {
+    alerts: Arc<Mutex<Vec<Alert>>>,
+    missing: Arc<Mutex<u64>>,
+}
+
+impl FallbackOutput for MemoryOutput {
+    fn try_send(&self, alerts: &[Alert]) {
+        self.alerts.lock().extend_from_slice(alerts);
+    }
+
+    fn count_missing(&self, alerts: u64) {
+        *self.missing.lock() += alerts;
+    }
+
+    fn completed(&self) -> u64 {
+        self.alerts.lock().len() as u64
+    }
+
+    fn finish(&mut self, _: Instant) -> bool {
+        true
+    }
+}
 
 struct Setup {
     folder: TempDir,
     spool: Spool,
     fallback: Fallback,
+    output: MemoryOutput,
     now: Instant,
 }
 
@@ -29,11 +51,13 @@ impl Setup {
     fn new(bytes_max: u64) -> Self {
         let folder = TempDir::new().unwrap();
         let now = Instant::now();
-        let (spool, fallback) = open(folder.path(), bytes_max, now);
+        let output = MemoryOutput::default();
+        let (spool, fallback) = open(folder.path(), bytes_max, output.clone(), now);
         Self {
             folder,
             spool,
             fallback,
+            output,
             now,
         }
     }
@@ -44,14 +68,16 @@ impl Setup {
             folder,
             spool,
             fallback,
+            output,
             now,
         } = self;
         drop((spool, fallback));
-        let (spool, fallback) = open(folder.path(), 1 << 20, now);
+        let (spool, fallback) = open(folder.path(), 1 << 20, output.clone(), now);
         Self {
             folder,
             spool,
             fallback,
+            output,
             now,
         }
     }
@@ -69,39 +95,21 @@ impl Setup {
         while self.now < until {
             self.now += INTERVAL;
             self.fallback.tick(&mut self.spool, self.now);
-            let deadline = Instant::now() + TIMEOUT;
-            while self.fallback.output.completed() < self.fallback.sent {
-                assert!(
-                    Instant::now() < deadline,
-                    "waited {TIMEOUT:?} for the output"
-                );
-                std::thread::sleep(Duration::from_millis(1));
-            }
         }
         self.spool.checkpoint();
     }
 
-    /// Closes the output. Returns the numbers of the written alerts with their IDs.
-    fn written(&mut self) -> Vec<(u64, String)> {
-        assert!(self.fallback.output.finish(Instant::now() + TIMEOUT));
-        let text = fs::read_to_string(self.folder.path().join("written")).unwrap();
-        let alerts = text
-            .lines()
-            .map(|line| serde_json::from_str::<Value>(line).unwrap());
-        alerts.map(|alert| (number(&alert), id(&alert))).collect()
+    /// Returns the numbers of the written alerts with their IDs.
+    fn written(&self) -> Vec<(u64, String)> {
+        let alerts = self.output.alerts.lock();
+        alerts
+            .iter()
+            .map(|alert| (number(alert), id(alert)))
+            .collect()
     }
 }
 
-fn open(folder: &Path, bytes_max: u64, now: Instant) -> (Spool, Fallback) {
-    let file = FileOutput {
-        path: folder.join("written"),
-        format: Format::Json,
-    };
-    let output = Outputs::start_fallback(&OutputsConfig {
-        file: Some(file),
-        ..OutputsConfig::default()
-    })
-    .unwrap();
+fn open(folder: &Path, bytes_max: u64, output: MemoryOutput, now: Instant) -> (Spool, Fallback) {
     let spool = Spool::open(SpoolOptions {
         directory: folder.join("spool"),
         bytes_max,
@@ -124,15 +132,23 @@ fn alert(number: u64, priority: Priority, size: usize) -> Alert {
     }
 }
 
-fn number(alert: &Value) -> u64 {
-    alert["output_fields"]["user.uid"].as_u64().unwrap()
+fn number(alert: &Alert) -> u64 {
+    alert
+        .field("user.uid")
+        .unwrap()
+        .to_string()
+        .parse()
+        .unwrap()
 }
 
 /// Returns the ID, which must be in the text and in the fields of the alert.
-fn id(alert: &Value) -> String {
-    let id = alert["output_fields"]["tiercel.alert_id"].as_str().unwrap();
-    assert_eq!(alert["output_fields"]["tiercel.fallback"], true);
-    let text = alert["output"].as_str().unwrap();
+fn id(alert: &Alert) -> String {
+    let id = alert.text("tiercel.alert_id").unwrap();
+    assert_eq!(
+        alert.field("tiercel.fallback"),
+        Some(&FieldValue::Bool(true))
+    );
+    let text = &alert.output;
     assert!(
         text.ends_with(&format!("x | tiercel.fallback=true tiercel.alert_id={id}")),
         "{text}"
@@ -237,45 +253,30 @@ fn next_run_writes_only_alerts_that_this_one_did_not() {
 
 #[test]
 fn backlog_is_written_slowly_and_evicted_alerts_are_counted() {
-    let recorder = PrometheusBuilder::new().build_recorder();
-    let lost = metrics::with_local_recorder(&recorder, || {
-        // The spool has 256 KiB, and the lane of critical alerts a quarter of that: about 130
-        // alerts of 400 bytes. `append` takes the numbers of the alerts, and `advance` lets time
-        // pass. The deadline, `AFTER`, is never reached in this test.
-        let mut setup = Setup::new(1 << 18);
-        setup.append(0..40, Priority::Critical, 400);
-        setup.advance(INTERVAL);
-        assert_eq!(setup.fallback.sent, 0, "the lane is less than half full");
+    // The spool has 256 KiB, and the lane of critical alerts a quarter of that: about 130
+    // alerts of 400 bytes. `append` takes the numbers of the alerts, and `advance` lets time
+    // pass. The deadline, `AFTER`, is never reached in this test.
+    let mut setup = Setup::new(1 << 18);
+    setup.append(0..40, Priority::Critical, 400);
+    setup.advance(INTERVAL);
+    assert_eq!(setup.fallback.sent, 0, "the lane is less than half full");
 
-        // The lane overflows, so its oldest alerts are lost. The fallback output starts on the
-        // others without waiting for their deadline, with at most `ALERTS_MAX` alerts in an
-        // interval.
-        setup.append(40..300, Priority::Critical, 400);
-        let lost = setup.spool.counts().skipped.values().sum::<u64>();
-        setup.advance(INTERVAL);
-        assert_eq!(setup.fallback.sent, ALERTS_MAX as u64);
-        setup.advance(AFTER / 3);
-        assert_eq!(
-            numbers(&setup.written()),
-            (lost..300).collect::<Vec<_>>(),
-            "before their deadline"
-        );
-        lost
-    });
-
-    // The metrics count each of the 300 alerts as either written or missing.
-    let metrics = recorder.handle().render();
-    let lines = [
-        format!(
-            "tiercel_agent_fallback_alerts_total{{output=\"file\"}} {}\n",
-            300 - lost
-        ),
-        format!("tiercel_agent_fallback_alerts_failed_total{{reason=\"missing\"}} {lost}\n"),
-    ];
-    assert!(
-        lost > 0 && lines.iter().all(|line| metrics.contains(line)),
-        "{lost} lost: {metrics}"
+    // The lane overflows, so its oldest alerts are lost. The fallback output starts on the
+    // others without waiting for their deadline, with at most `ALERTS_MAX` alerts in an
+    // interval.
+    setup.append(40..300, Priority::Critical, 400);
+    let lost = setup.spool.counts().skipped.values().sum::<u64>();
+    setup.advance(INTERVAL);
+    assert_eq!(setup.fallback.sent, ALERTS_MAX as u64);
+    setup.advance(AFTER / 3);
+    assert_eq!(
+        numbers(&setup.written()),
+        (lost..300).collect::<Vec<_>>(),
+        "before their deadline"
     );
+
+    assert!(lost > 0);
+    assert_eq!(*setup.output.missing.lock(), lost);
 }
 
 #[test]
