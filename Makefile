@@ -110,7 +110,7 @@ compat-data: ## download Falco's rules and captures for the tests of compatibili
 # Runs the tests in src/ whose names do not end with `_with_server`. The few that need root or Falco's data are skipped without.
 test-unit: HAS_CLANG = $(and $(wildcard /usr/include/bpf/bpf_core_read.h),$(or $(CLANG),$(shell compgen -c clang | grep -Ex 'clang(-[0-9]+)?')))
 test-unit: ## run the unit tests: needs no root and no servers, and installs nothing
-	CI= $(CARGO) test --workspace $(if $(HAS_CLANG),,--exclude tiercel-ebpf --exclude tiercel-agent) --lib --bins --locked \
+	CI= $(CARGO) test --workspace $(if $(HAS_CLANG),,--exclude tiercel-ebpf --exclude 'tiercel-agent*') --lib --bins --locked \
 	  --no-fail-fast --quiet -- --skip _with_server
 	@$(if $(HAS_CLANG),,echo 'SKIPPED: the tests of the agent, whose BPF programs need the packages clang and libbpf-dev')
 

@@ -159,7 +159,7 @@ def metrics_of(directory):
 def metrics():
     yield "# Metrics"
     yield "Names that end with `_total` are counters. [Monitor Tiercel](../tasks/monitoring.md#metrics) says which metrics to watch, and what to do."
-    for title, port, directory in [("Agent", 8765, "node-agent/src"), ("Aggregator", 2801, "aggregator/src/metrics")]:
+    for title, port, directory in [("Agent", 8765, "node-agent"), ("Aggregator", 2801, "aggregator/src/metrics")]:
         yield f"## {title}"
         yield f"These metrics are at `/metrics` on port {port}."
         yield table(["metric", "meaning"], metrics_of(directory))

@@ -13,7 +13,7 @@ use std::{env, fs, io, thread};
 
 use nix::sys::resource::{UsageWho, getrusage};
 use nix::sys::time::TimeValLike;
-use tiercel_agent::capture::{KernelOptions, KernelSource, OpenError, RequiredSyscalls, Source};
+use tiercel_agent_capture::{KernelOptions, KernelSource, OpenError, RequiredSyscalls, Source};
 use tiercel_detection::{LoadOptions, RuleFile, RuleSet};
 
 /// The environment variable that marks the worker process. A separate process makes the system

@@ -12,13 +12,13 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use anyhow::{Context as _, bail, ensure};
+use tiercel_agent_enrich::OnDemandState;
+use tiercel_agent_host::health::report_problem;
+use tiercel_agent_host::metrics::gauge_with;
 use tiercel_detection::indicators::{IndicatorList, IndicatorListBuilder, Indicators};
 use tracing::{info, warn};
 
 use crate::config::DEFAULT_INDICATORS;
-use crate::enrich::OnDemandState;
-use crate::health::report_problem;
-use crate::metrics::gauge_with;
 
 /// How often the files are checked for changes.
 const INTERVAL: Duration = Duration::from_secs(2);
@@ -114,7 +114,7 @@ impl IndicatorFiles {
 
     fn publish(&self, state: &OnDemandState) {
         state.set_indicators(self.lists());
-        crate::memory::release_free();
+        tiercel_agent_host::memory::release_free();
 
         let problems = Vec::from_iter(self.problems());
         for problem in &problems {

@@ -6,19 +6,20 @@ use std::sync::Arc;
 
 use anyhow::Context as _;
 use jiff::tz::TimeZone;
+use tiercel_agent_capture::{
+    CapabilityMatrix, HookState, KernelOptions, KernelSource, NoEvents, RequiredSyscalls,
+    SelfProtectionError, SelfProtectionPrograms, Source,
+};
+use tiercel_agent_enrich::containers::Lookups;
+use tiercel_agent_enrich::{
+    Enricher, HostRecording, LinuxHost, NameService, OnDemandState, Snapshot,
+};
+use tiercel_agent_host::clock::{boot_ns, now};
+use tiercel_agent_host::helper::Supervisor;
 use tiercel_detection::{OutputContext, RuleSet};
 use tracing::{error, info, warn};
 
-use crate::capture::kernel::self_protection::{SelfProtectionError, SelfProtectionPrograms};
-use crate::capture::{
-    CapabilityMatrix, HookState, KernelOptions, KernelSource, NoEvents, RequiredSyscalls, Source,
-};
-use crate::clock::{boot_ns, now};
 use crate::config::Config;
-use crate::containers::Lookups;
-use crate::enrich::name_service::NameService;
-use crate::enrich::{self, Enricher, HostRecording, LinuxHost, OnDemandState, Snapshot};
-use crate::helper::Supervisor;
 use crate::recording::Recording;
 use crate::self_protection::privileges::PrivilegedThread;
 
@@ -96,15 +97,15 @@ impl Input {
         );
 
         let host_state = Some(Arc::new(OnDemandState::default()));
-        let enrich_options = enrich::Options {
+        let enrich_options = tiercel_agent_enrich::Options {
             host_state,
             resolves_names_in_rules: config.dns.resolve_names_in_rules,
             further_resolvers: config.dns.resolvers.clone(),
             name_service: NameService::get(),
             supervisor_pid: Supervisor::get().map(|supervisor| supervisor.pid),
-            responder_pid: crate::respond::responder_pid(),
+            responder_pid: tiercel_agent_response::responder_pid(),
             snapshot_period_ns,
-            ..enrich::Options::for_scope(&options.scope)
+            ..tiercel_agent_enrich::Options::for_scope(&options.scope)
         };
         let mut enricher = Enricher::new(&snapshot, Box::new(host), enrich_options);
         // A process whose parent exited while /proc was read may be missing in both the snapshot
@@ -137,7 +138,11 @@ impl Input {
         } = Recording::open(path).with_context(|| format!("failed to open {}", path.display()))?;
         Ok(Self {
             source: Box::new(source),
-            enricher: Enricher::new(&snapshot, Box::new(answers), enrich::Options::default()),
+            enricher: Enricher::new(
+                &snapshot,
+                Box::new(answers),
+                tiercel_agent_enrich::Options::default(),
+            ),
             context: OutputContext::new(snapshot.hostname.as_str().into(), TimeZone::UTC),
             engine_name: "recording",
             boot_ns: snapshot.boot_offset_ns,
@@ -152,7 +157,7 @@ impl Input {
             enricher: Enricher::new(
                 &Snapshot::default(),
                 Box::<HostRecording>::default(),
-                enrich::Options::default(),
+                tiercel_agent_enrich::Options::default(),
             ),
             context: local_context(node_name),
             engine_name: "nodriver",

@@ -2,20 +2,19 @@
 //! programs, tests them against rules, and delivers the alerts to local outputs and to the cluster
 //! of aggregators.
 //!
-//! An event passes through these modules, in this order:
+//! This crate holds the configuration, rule loading, detection and local outputs, and wires them to
+//! the other agent crates. An event passes through these stages:
 //!
-//! 1. [`capture`] loads the BPF programs and decodes their records into
-//!    [`KernelEvent`](capture::KernelEvent)s.
-//! 2. [`enrich`] keeps the table of processes. Its [`Enricher`](enrich::Enricher) adds the
-//!    process, the user and the container (from [`containers`]) to each event.
+//! 1. [`tiercel_agent_capture`] loads the BPF programs and decodes their records.
+//! 2. [`tiercel_agent_enrich`] adds the process, the user and the container to each event.
 //! 3. [`detect`] evaluates the rules. Its [`Detector`](detect::Detector) takes batches of events
 //!    and returns alerts. [`kubernetes_audit`] is a second source of events for it.
-//! 4. [`outputs`] writes the alerts locally. [`uplink`] stores them in a spool on disk and sends
-//!    them until the cluster has acked them.
+//! 4. [`outputs`] writes the alerts locally. [`tiercel_agent_uplink`] stores them in a spool on disk
+//!    and sends them until the cluster has acked them.
 //!
-//! [`journal`] records what processes did, and sends the part that belongs to an incident.
+//! [`tiercel_agent_journal`] records what processes did, and sends the part that belongs to an incident.
 //! [`requests`] answers the cluster's questions about the journal and the running processes.
-//! [`respond`] kills, pauses or isolates what has alerted, if the node permits that.
+//! [`tiercel_agent_response`] kills, pauses or isolates what has alerted, if the node permits that.
 //!
 //! Around this pipeline, [`config`] validates `agent.yaml`, [`rules`] and [`indicators`] load and
 //! reload what events are tested against, [`self_protection`] reports attacks on the agent, and
@@ -25,32 +24,18 @@
 //! the same pipeline in a few lines, for capture files. The command line is in `main.rs`.
 
 pub mod app;
-pub mod capture;
-pub mod clock;
 pub mod config;
-pub mod containers;
 pub mod detect;
-pub mod enrich;
-pub mod health;
-pub mod helper;
-pub mod host_files;
+mod exporter;
 pub mod indicators;
 pub mod input;
-pub mod internal_alert;
-pub mod journal;
 pub mod kubernetes_audit;
-mod memory;
-pub mod metrics;
+mod messages;
 pub mod outputs;
 pub mod recording;
 pub mod replay;
 pub mod requests;
-pub mod respond;
 pub mod rules;
 pub mod scap;
-pub mod seccomp;
 pub mod self_protection;
-pub mod shutdown;
 pub mod status;
-mod time_debt;
-pub mod uplink;

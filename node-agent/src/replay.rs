@@ -5,10 +5,10 @@ use std::path::Path;
 use std::thread;
 
 use jiff::tz::TimeZone;
+use tiercel_agent_capture::Progress;
 use tiercel_alert::Alert;
 use tiercel_detection::{Engine, OutputContext, RuleSet};
 
-use crate::capture::Progress;
 use crate::detect::Detector;
 use crate::input::Input;
 use crate::scap;

@@ -3,10 +3,10 @@
 use std::alloc::{GlobalAlloc, Layout, System};
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use tiercel_agent::capture::kernel_event::{
+use tiercel_agent_capture::kernel_event::{
     Class, Entry, Exec, Fork, KernelEvent, KernelEventData, Open, TaskIdentity,
 };
-use tiercel_agent::enrich::{Enricher, HostRecording, Options, ScannedProcess, Snapshot};
+use tiercel_agent_enrich::{Enricher, HostRecording, Options, ScannedProcess, Snapshot};
 
 /// Processes of a large node.
 const PROCESSES: u32 = 10_000;

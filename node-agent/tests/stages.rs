@@ -10,13 +10,13 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use actix::prelude::*;
-use tiercel_agent::capture::actor::{CaptureActor, DropCounts, KernelEventBatch, StopCapture};
-use tiercel_agent::capture::kernel_event::{Entry, Exit, KernelEventData};
-use tiercel_agent::capture::{
+use tiercel_agent_capture::actor::{CaptureActor, DropCounts, KernelEventBatch, StopCapture};
+use tiercel_agent_capture::kernel_event::{Entry, Exit, KernelEventData};
+use tiercel_agent_capture::{
     CapabilityMatrix, Class, ClassDrops, DropReport, KernelEvent, Progress, ReadResult, Source,
     SourceError,
 };
-use tiercel_agent::shutdown::{ShutdownSignal, Stop};
+use tiercel_agent_host::shutdown::{ShutdownSignal, Stop};
 
 /// Long enough for a machine under load.
 const TIMEOUT: Duration = Duration::from_secs(30);

@@ -52,8 +52,8 @@ fn every_mutant_applies_and_names_an_existing_test() {
             .next()
             .expect("format is `Test: PACKAGE OPTIONS TEST`");
 
-        // All packages with mutants other than the agent are below `aggregator`.
-        let directory = if package == "tiercel-agent" {
+        // All packages with mutants other than the agent's are below `aggregator`.
+        let directory = if package.starts_with("tiercel-agent") {
             "node-agent"
         } else {
             "aggregator"

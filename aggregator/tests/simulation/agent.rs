@@ -6,7 +6,7 @@
     unreachable_pub,
     reason = "the agent uses all of it, and shows it to others"
 )]
-#[path = "../../../node-agent/src/uplink/state_machine.rs"]
+#[path = "../../../node-agent/uplink/src/state_machine.rs"]
 mod state_machine;
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};

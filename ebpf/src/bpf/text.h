@@ -349,7 +349,7 @@ __noinline u64 directory_of_init(u64 cgroup_address)
 
 /*
  * Returns a number that is higher the more likely a cgroup is that of a container, and 0 for the
- * root of a hierarchy or of a nested node. `Rank` in node-agent/src/enrich/linux_host/cgroups.rs
+ * root of a hierarchy or of a nested node. `Rank` in node-agent/enrich/src/linux_host/cgroups.rs
  * explains the criteria, and must have the same order.
  */
 __noinline u32 cgroup_rank(u64 cgroup_address, u64 freezer_address)

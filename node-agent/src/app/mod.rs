@@ -8,6 +8,9 @@ use std::time::Instant;
 
 use actix::System;
 use anyhow::Context as _;
+use tiercel_agent_enrich::NameService;
+use tiercel_agent_host::shutdown::{self, ShutdownSignal, Stop};
+use tiercel_agent_host::{helper, host_files, memory, seccomp};
 use tokio::runtime::{self, Runtime};
 use tokio::signal::unix::{SignalKind, signal};
 use tracing::{info, warn};
@@ -17,10 +20,8 @@ use self::running::Running;
 use self::supervision::Supervision;
 use crate::config::{CaptureSource, Config, ConfigSource};
 use crate::detect::Statistics;
-use crate::enrich::name_service::NameService;
 use crate::self_protection::privileges;
-use crate::shutdown::{self, ShutdownSignal, Stop};
-use crate::{enrich, helper, host_files, memory, metrics, seccomp, status};
+use crate::{exporter, status};
 
 /// Threads of the main runtime. The stages have their own threads.
 const RUNTIME_THREADS: usize = 2;
@@ -43,7 +44,7 @@ pub fn run(config: &Config, config_source: Box<dyn ConfigSource>) -> anyhow::Res
 
         let needs_metrics = config.webserver_listen.is_some() || config.snapshots.is_some();
         let metrics = needs_metrics
-            .then(metrics::install)
+            .then(exporter::install)
             .transpose()
             .context("failed to install the metrics recorder")?;
 
@@ -91,7 +92,7 @@ fn drop_privileges(
     let privileged = is_live
         .then(|| Privileged::open(config, config_source.files()))
         .transpose()?;
-    if is_live && let Err(error) = helper::start(enrich::LOOKUPS) {
+    if is_live && let Err(error) = helper::start(tiercel_agent_enrich::LOOKUPS) {
         warn!(%error, "failed to start tiercel-helper");
     }
 

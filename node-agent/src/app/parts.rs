@@ -6,26 +6,27 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use anyhow::Context as _;
+use tiercel_agent_capture::{KernelOptions, RequiredSyscalls, SelfProtectionLevel, Source};
+use tiercel_agent_host::memory;
+use tiercel_agent_journal::{Journal, Recorder};
+use tiercel_agent_response::{Policies, ResponderHandle, ResponderProcess};
+use tiercel_agent_uplink::{Fallback, SpoolOptions, UplinkHandle};
 use tiercel_detection::event::KindSet;
 use tiercel_detection::{OutputContext, RuleSet};
 use tokio::sync::watch;
 use tracing::{error, info};
 
 use super::supervision::Supervision;
-use crate::capture::{KernelOptions, RequiredSyscalls, SelfProtectionLevel, Source};
 use crate::config::{CaptureSource, Config, FallbackConfig, ResponseSection, UplinkConfig};
 use crate::detect::actor::{AlertForwarder, Dependencies, DetectActor};
 use crate::detect::{Detector, default_threads};
 use crate::indicators::IndicatorFiles;
 use crate::input::Input;
-use crate::journal::{self, Journal, Recorder};
 use crate::outputs::Outputs;
-use crate::respond::{self, Policies, ResponderHandle, ResponderProcess};
 use crate::rules::{self, Artifacts, Bundles, LoadedRules, Pulled, RuleLoader, RuleWatch};
 use crate::self_protection::privileges::PrivilegedThread;
 use crate::self_protection::{FileWatch, MonitorOptions, RuleWriters, protected_paths};
-use crate::uplink::{self, Fallback, SpoolOptions, UplinkHandle};
-use crate::{memory, status};
+use crate::status;
 
 /// What must be opened while the agent has all privileges.
 pub(super) struct Privileged {
@@ -55,7 +56,7 @@ impl Privileged {
 /// earlier responder has left. A failure is only reported, and never stops the agent.
 fn start_responder(config: &Config) -> Option<ResponderProcess> {
     if !matches!(config.response, ResponseSection::On(_))
-        && let Err(error) = respond::undo_leftovers(&config.response_directory)
+        && let Err(error) = tiercel_agent_response::undo_leftovers(&config.response_directory)
     {
         error!(
             error = format!("{error:#}"),
@@ -71,7 +72,7 @@ fn start_responder(config: &Config) -> Option<ResponderProcess> {
         }
     };
     started
-        .inspect_err(|problem| respond::report_problem(problem))
+        .inspect_err(|problem| tiercel_agent_response::report_problem(problem))
         .ok()
 }
 
@@ -272,7 +273,7 @@ fn connect_responder(
     privileged: Option<&mut Privileged>,
 ) -> anyhow::Result<Option<ResponderHandle>> {
     if privileged.is_none() && config.response != ResponseSection::Off {
-        respond::report_problem("the events do not come from the kernel");
+        tiercel_agent_response::report_problem("the events do not come from the kernel");
     }
     let process = privileged.and_then(|opened| opened.responder.take());
     let connected = process.map(ResponderProcess::connect).transpose();
@@ -286,7 +287,7 @@ fn start_journal(
     let Some(settings) = config.active_journal() else {
         return Ok(None);
     };
-    let dependencies = journal::Dependencies {
+    let dependencies = tiercel_agent_journal::Dependencies {
         redactor: config.redactor.clone(),
         uplink: uplink.cloned(),
     };
@@ -301,7 +302,7 @@ fn open_uplink(config: &UplinkConfig) -> anyhow::Result<UplinkHandle> {
         .context("failed to read the boot ID")?;
     let kernel = nix::sys::utsname::uname().context("failed to read the kernel release")?;
 
-    let uplink_config = uplink::UplinkConfig {
+    let uplink_config = tiercel_agent_uplink::UplinkConfig {
         aggregators: config.aggregators.clone(),
         server_name: config.server_name.clone(),
         tls: config.tls.clone(),
@@ -315,7 +316,8 @@ fn open_uplink(config: &UplinkConfig) -> anyhow::Result<UplinkHandle> {
         kernel_release: kernel.release().to_string_lossy().into_owned(),
     };
 
-    let handle = uplink::start(uplink_config, fallback).context("failed to start the uplink")?;
+    let handle = tiercel_agent_uplink::start(uplink_config, fallback)
+        .context("failed to start the uplink")?;
 
     if let (tiercel_health::State::Failed, reason) = handle.certificate_health() {
         error!(

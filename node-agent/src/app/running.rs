@@ -7,6 +7,15 @@ use std::time::Duration;
 use actix::prelude::*;
 use anyhow::Context as _;
 use metrics_exporter_prometheus::PrometheusHandle;
+use tiercel_agent_capture::actor::{CaptureActor, SendProbe, StopCapture};
+use tiercel_agent_capture::{FIRST_PROBE_TIMEOUT, SharedCapabilities, Source};
+use tiercel_agent_host::clock::now;
+use tiercel_agent_host::health::{Stage, report_problem};
+use tiercel_agent_host::metrics::gauge;
+use tiercel_agent_host::shutdown::{self, GRACE_PERIOD, ShutdownReport, Stop};
+use tiercel_agent_journal::Journal;
+use tiercel_agent_response::ResponderHandle;
+use tiercel_agent_uplink::{ConnectionState, UplinkHandle};
 use tiercel_detection::OutputContext;
 use tokio::signal::unix::Signal;
 use tokio::time::Instant;
@@ -14,25 +23,16 @@ use tracing::{error, info};
 
 use super::parts::{Parts, RuleSources};
 use super::supervision::Supervision;
-use crate::capture::actor::{CaptureActor, SendProbe, StopCapture};
-use crate::capture::{FIRST_PROBE_TIMEOUT, SharedCapabilities, Source};
-use crate::clock::now;
 use crate::config::{Config, ConfigSource};
 use crate::detect::Statistics;
 use crate::detect::actor::{DetectActor, Finish, RuleSubscribers};
-use crate::health::{Stage, report_problem};
-use crate::internal_alert::InternalAlert;
-use crate::journal::Journal;
 use crate::kubernetes_audit::{self, Webhook};
-use crate::metrics::gauge;
+use crate::messages::InternalAlert;
 use crate::requests::Requests;
-use crate::respond::ResponderHandle;
 use crate::rules::{Bundles, Reloader};
 use crate::self_protection::actor::{SelfProtectionActor, StopSelfProtection};
 use crate::self_protection::{Monitor, MonitorOptions};
-use crate::shutdown::{self, GRACE_PERIOD, ShutdownReport, Stop};
 use crate::status::{self, Server};
-use crate::uplink::{ConnectionState, UplinkHandle};
 
 /// Part of the grace period that is reserved for the steps after capture. Stopping capture can take
 /// long, because it waits while detection is busy.

@@ -10,17 +10,17 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use metrics_exporter_prometheus::PrometheusHandle;
+use tiercel_agent_capture::{CapabilityMatrix, SharedCapabilities, Verdict};
+use tiercel_agent_host::health::{PROGRESS_TIMEOUT, Stage, components};
+use tiercel_agent_host::host_files::is_agent_alone;
+use tiercel_agent_host::metrics::gauge_with;
+use tiercel_agent_host::shutdown::{Failure, ShutdownReport};
+use tiercel_agent_uplink::{ConnectionState, UplinkHandle, UplinkMetrics};
 use tiercel_health::{Component, State};
 use tracing::{info, warn};
 
-use crate::capture::{CapabilityMatrix, SharedCapabilities, Verdict};
-use crate::health::{PROGRESS_TIMEOUT, Stage, components};
-use crate::host_files::is_agent_alone;
-use crate::metrics::gauge_with;
 use crate::rules::RulesState;
-use crate::shutdown::{Failure, ShutdownReport};
 use crate::status::Status;
-use crate::uplink::{ConnectionState, UplinkHandle, UplinkMetrics};
 
 /// Time between two rounds of health checks.
 const ROUND_INTERVAL: Duration = Duration::from_secs(2);

@@ -2,8 +2,8 @@
 
 use std::io::Write as _;
 
-use tiercel_agent::capture::Scope;
 use tiercel_agent::config::{CaptureSource, Config, ResponseSection};
+use tiercel_agent_capture::Scope;
 use tiercel_tls::{Credentials, HttpsFiles, Role, check_validity};
 
 use super::shared::{ConfigArguments, load_rules, stdout};

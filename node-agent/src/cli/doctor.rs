@@ -4,14 +4,13 @@ use std::fs;
 use std::io::Write as _;
 use std::time::{Duration, Instant};
 
-use tiercel_agent::capture::{
+use tiercel_agent::config::{CaptureSource, Config, ResponseSection};
+use tiercel_agent::indicators::IndicatorFiles;
+use tiercel_agent_capture::{
     CapabilityMatrix, FIRST_PROBE_TIMEOUT, HookState, KernelOptions, KernelSource,
     RequiredSyscalls, Scope, Source, Verdict,
 };
-use tiercel_agent::config::{CaptureSource, Config, ResponseSection};
-use tiercel_agent::containers::{ContainerOptions, Runtime, Socket, runtimes};
-use tiercel_agent::indicators::IndicatorFiles;
-use tiercel_agent::respond;
+use tiercel_agent_enrich::containers::{ContainerOptions, Runtime, Socket, runtimes};
 use tiercel_detection::{LoadReport, RuleSet};
 use tiercel_health::State;
 
@@ -114,7 +113,7 @@ fn response(section: &ResponseSection, rules: &RuleSet) -> Vec<Check> {
     };
 
     let mut checks = Vec::from_iter(response.idle_policies(rules.rules()).iter().map(limited));
-    for (action, obstacle) in respond::obstacles(&response.settings) {
+    for (action, obstacle) in tiercel_agent_response::obstacles(&response.settings) {
         let subject = format!("response {action}");
         checks.push(match obstacle {
             Some(obstacle) => check(&subject, Status::Limited, obstacle),
@@ -167,7 +166,7 @@ fn cgroup2() -> Check {
 
 fn processes() -> Check {
     // With the mount option hidepid, processes of other users are invisible.
-    match fs::read(tiercel_agent::host_files::host_proc().join("1/status")) {
+    match fs::read(tiercel_agent_host::host_files::host_proc().join("1/status")) {
         Ok(_) => check("/proc", Status::Ok, "all processes are visible"),
         Err(error) => check(
             "/proc",
@@ -221,7 +220,7 @@ fn programs(config: &Config, calls: RequiredSyscalls) -> Vec<Check> {
     // The scope limits this trial capture to the process tree of `doctor` itself.
     let mut options = KernelOptions {
         syscalls: calls,
-        scope: Scope::ProcessTree(tiercel_agent::host_files::own_host_pid()),
+        scope: Scope::ProcessTree(tiercel_agent_host::host_files::own_host_pid()),
         ..KernelOptions::default()
     };
     if let CaptureSource::Kernel { ring_buffer_size } = config.capture.source {

@@ -10,7 +10,7 @@ use std::process::Command;
 use anyhow::{Context as _, bail, ensure};
 use clap::Args;
 use tiercel_agent::config::{DEFAULT_PATH, TlsFiles, UplinkConfig};
-use tiercel_agent::uplink::{self, has_certificate, is_refused};
+use tiercel_agent_uplink::{has_certificate, is_refused};
 use tiercel_certs::split_token;
 use tiercel_http_client::{RequestError, StatusCode, read_secret};
 use tiercel_proto::bundle::PublicKey;
@@ -177,7 +177,7 @@ async fn request_certificate(
 ) -> anyhow::Result<String> {
     let server = &arguments.server;
     let token = arguments.token()?;
-    let error = match uplink::join(server, &token, name, tls).await {
+    let error = match tiercel_agent_uplink::join(server, &token, name, tls).await {
         Ok(aggregators) => {
             if uplink.is_none() {
                 let config = new_config(&aggregators, server, tls) + &arguments.rules_section();

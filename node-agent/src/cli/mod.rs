@@ -17,7 +17,7 @@ use std::path::Path;
 use std::process::ExitCode;
 
 use clap::{CommandFactory as _, Parser, Subcommand};
-use tiercel_agent::{enrich, helper};
+use tiercel_agent_host::helper;
 use tiercel_cli::Generate;
 use tiercel_cli::logging::{self, LogFormat};
 use tiercel_proto::error::Chain;
@@ -122,7 +122,9 @@ pub(crate) fn main() -> ExitCode {
         Command::Record(arguments) => record::record(&arguments),
         Command::Replay(arguments) => replay::replay(&arguments),
         Command::Falco(arguments) => falco::run(&arguments),
-        Command::Helper { role } => helper::serve(role, enrich::LOOKUPS).map(|()| true),
+        Command::Helper { role } => {
+            helper::serve(role, tiercel_agent_enrich::LOOKUPS).map(|()| true)
+        }
         Command::Generate(generate) => generate
             .run(Cli::command())
             .map(|()| true)

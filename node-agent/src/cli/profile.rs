@@ -7,9 +7,9 @@ use std::time::{Duration, Instant};
 
 use clap::Args;
 use jiff::tz::TimeZone;
-use tiercel_agent::capture::Progress;
 use tiercel_agent::input::Input;
 use tiercel_agent::{rules, scap};
+use tiercel_agent_capture::Progress;
 use tiercel_detection::{Engine, Event, LoadOptions, OutputContext, Rule, RuleSet};
 
 use super::shared::stdout;

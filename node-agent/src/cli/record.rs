@@ -7,10 +7,10 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use clap::Args;
-use tiercel_agent::capture::{KernelOptions, Scope};
 use tiercel_agent::config::{CaptureSource, Config};
 use tiercel_agent::recording::{Recorder, Summary};
 use tiercel_agent::rules;
+use tiercel_agent_capture::{KernelOptions, Scope};
 use tiercel_config::ByteSize;
 use tiercel_detection::RuleSet;
 
@@ -66,7 +66,7 @@ pub(super) fn record(arguments: &Arguments) -> anyhow::Result<bool> {
         ring_buffer_size,
         scope: arguments.scope(&config),
         environment: arguments.environment
-            || rules.iter().any(tiercel_agent::capture::reads_environment),
+            || rules.iter().any(tiercel_agent_capture::reads_environment),
         paths: rules.iter().flat_map(RuleSet::literal_paths).collect(),
         bytes_max: arguments.max_size.0,
     };

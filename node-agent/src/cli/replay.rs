@@ -8,11 +8,11 @@ use std::path::PathBuf;
 
 use clap::Args;
 use jiff::tz::TimeZone;
-use tiercel_agent::clock::now;
 use tiercel_agent::detect::default_threads;
 use tiercel_agent::kubernetes_audit::{AuditFile, is_audit_log};
 use tiercel_agent::outputs::line;
 use tiercel_agent::rules::{self, builtin};
+use tiercel_agent_host::clock::now;
 use tiercel_detection::{Engine, LoadOptions, OutputContext, RuleSet};
 
 use super::shared::{OutputFormat, stdout};

@@ -3,7 +3,6 @@
 use std::io::Write as _;
 
 use clap::Subcommand;
-use tiercel_agent::respond;
 use tiercel_cli::escape_controls;
 
 use super::shared::{ConfigArguments, stdout};
@@ -21,20 +20,20 @@ pub(super) enum Command {
         config: ConfigArguments,
     },
     /// Act for the agent that has started this process
-    #[command(name = respond::COMMAND[1], hide = true)]
+    #[command(name = tiercel_agent_response::COMMAND[1], hide = true)]
     Serve,
 }
 
 pub(super) fn run(command: &Command) -> anyhow::Result<bool> {
     let lines = match command {
-        Command::List(config) => respond::list(&config.load()?.response_directory)?,
+        Command::List(config) => tiercel_agent_response::list(&config.load()?.response_directory)?,
         Command::Undo { config, .. } => {
             vec![format!(
                 "actions undone: {}",
-                respond::undo_all(&config.load()?.response_directory)?
+                tiercel_agent_response::undo_all(&config.load()?.response_directory)?
             )]
         }
-        Command::Serve => return respond::serve().map(|()| true),
+        Command::Serve => return tiercel_agent_response::serve().map(|()| true),
     };
 
     for line in lines {

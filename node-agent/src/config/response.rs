@@ -7,13 +7,13 @@ use std::time::Duration;
 
 use schemars::JsonSchema;
 use serde::Deserialize;
+use tiercel_agent_response::{Policy, Protect, ResponderSettings, ResponseConfig, RuleSelector};
 use tiercel_config::{Document, Located, Section, TimeSpan};
 use tiercel_detection::condition::{Condition, DEPTH_MAX};
 use tiercel_detection::field::{Class, FieldFlags, FieldRef};
 use tiercel_proto::response::{Action, Target};
 
 use super::values::network;
-use crate::respond::{Policy, Protect, ResponderSettings, ResponseConfig, RuleSelector};
 
 /// The directory of the responder, unless another one is configured.
 pub(super) const DEFAULT_RESPONSE_DIRECTORY: &str = "/var/lib/tiercel/response";

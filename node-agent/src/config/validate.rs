@@ -5,6 +5,10 @@ use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 use std::time::Duration;
 
+use tiercel_agent_capture::{CGROUP_RATE_LIMIT_DEFAULT, Scope};
+use tiercel_agent_enrich::containers::{ApiServer, ContainerOptions, RuntimeSockets};
+use tiercel_agent_journal::JournalConfig;
+use tiercel_agent_uplink::JoinConfig;
 use tiercel_alert::{Redactor, SecretPattern};
 use tiercel_config::{ByteSize, Document, Located, TimeSpan};
 use tiercel_detection::TimeFormat;
@@ -23,10 +27,6 @@ use super::{
     DropPolicy, FallbackConfig, KubernetesAuditConfig, SelfProtectionConfig, SpoolConfig, TlsFiles,
     UplinkConfig, WebhookConfig, WebhookTls,
 };
-use crate::capture::{CGROUP_RATE_LIMIT_DEFAULT, Scope};
-use crate::containers::{ApiServer, ContainerOptions, RuntimeSockets};
-use crate::journal::JournalConfig;
-use crate::uplink::JoinConfig;
 
 /// The allowed sizes of a ring buffer. The kernel needs whole pages, and a size above 1 GiB is
 /// most likely a mistake in the unit.

@@ -7,6 +7,13 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use actix::prelude::*;
+use tiercel_agent_capture::SharedCapabilities;
+use tiercel_agent_capture::actor::{DropCounts, KernelEventBatch, SetSyscalls};
+use tiercel_agent_host::clock::now;
+use tiercel_agent_host::health::{HEARTBEAT, Stage, components};
+use tiercel_agent_host::shutdown::{Failure, ShutdownReport};
+use tiercel_agent_journal::Trigger;
+use tiercel_agent_uplink::{NodeReport, UplinkHandle};
 use tiercel_alert::{Alert, Redactor};
 use tiercel_detection::OutputContext;
 use tiercel_detection::event::Process;
@@ -18,18 +25,11 @@ use super::detector::{Detector, TICK};
 use super::event_drops::{DropLog, DropNotice, DroppedEvents};
 use super::metrics::DetectMetrics;
 use super::statistics::Statistics;
-use crate::capture::SharedCapabilities;
-use crate::capture::actor::{DropCounts, KernelEventBatch, SetSyscalls};
-use crate::clock::now;
 use crate::config::DropPolicy;
-use crate::health::{HEARTBEAT, Stage, components};
-use crate::internal_alert::InternalAlert;
-use crate::journal::Trigger;
 use crate::kubernetes_audit::AuditBatch;
+use crate::messages::InternalAlert;
 use crate::outputs::Outputs;
 use crate::rules::{Express, LoadedRules, ReplaceRules, Request, UsageMeter};
-use crate::shutdown::{Failure, ShutdownReport};
-use crate::uplink::{NodeReport, UplinkHandle};
 
 /// Batches in the mailbox. A batch contains the events of one read of the ring buffers. The limit
 /// bounds the memory.

@@ -10,13 +10,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use tiercel_agent_enrich::{OnDemandState, Sha256};
+use tiercel_agent_response::Alerted;
 use tiercel_alert::{Alert, FieldValue, Priority};
 use tiercel_detection::RuleSet;
 use tiercel_detection::event::{Event, HashedFile, KindSet, Process, Trust, kinds};
 use tiercel_detection::field::{Class, FieldId};
-
-use crate::enrich::{OnDemandState, Sha256};
-use crate::respond::Alerted;
 
 /// The shortest time limit for an event that waits for a hash: about twice the time to hash the
 /// largest file. Without its hash, an alert only lacks a detail, but an event can fail to match a

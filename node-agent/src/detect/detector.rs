@@ -4,6 +4,10 @@ use std::num::NonZeroUsize;
 use std::sync::Arc;
 use std::time::Duration;
 
+use tiercel_agent_capture::{KernelEvent, RequiredSyscalls, reads_environment};
+use tiercel_agent_enrich::Enricher;
+use tiercel_agent_journal::Recorder;
+use tiercel_agent_response::Policies;
 use tiercel_alert::{Alert, Timestamp};
 use tiercel_detection::event::{AuditEvent, Event, KindSet, Process};
 use tiercel_detection::field::{FieldFlags, FieldId};
@@ -13,10 +17,6 @@ use super::awaiting_hashes::AwaitingHashes;
 use super::engine_pool::EnginePool;
 use super::event_drops::DroppedEvents;
 use super::pending_events::{HOST, PendingCounts, PendingEvents};
-use crate::capture::{KernelEvent, RequiredSyscalls, reads_environment};
-use crate::enrich::Enricher;
-use crate::journal::Recorder;
-use crate::respond::Policies;
 
 /// How often delayed events are checked if no other event arrives.
 pub const TICK: Duration = Duration::from_millis(25);

@@ -3,13 +3,13 @@
 use std::collections::BTreeMap;
 use std::mem;
 
+use tiercel_agent_capture::{CgroupDrops, Class, DropReport};
+use tiercel_agent_enrich::containers::container_id_in_path;
+use tiercel_agent_host::internal_alert::{self, number, text};
 use tiercel_alert::{Alert, FieldValue, Priority, Text, Timestamp, TokenBucket};
 use tiercel_detection::OutputContext;
 
-use crate::capture::{CgroupDrops, Class, DropReport};
 use crate::config::{DropAction, DropPolicy};
-use crate::containers::container_id_in_path;
-use crate::internal_alert::{self, number, text};
 
 /// The rule name of the alert about dropped events.
 const DROP_RULE: &str = "Tiercel internal: syscall event drop";
@@ -347,9 +347,9 @@ impl Interval {
 mod tests {
     use expect_test::{Expect, expect};
     use jiff::tz::TimeZone;
+    use tiercel_agent_capture::ClassDrops;
 
     use super::*;
-    use crate::capture::ClassDrops;
 
     /// Returns a report with these cumulative numbers of dropped critical events, dropped bulk
     /// events and events above the rate limit. The critical events belong to a cgroup with a known

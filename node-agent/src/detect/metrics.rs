@@ -6,13 +6,13 @@
 use std::collections::{BTreeMap, HashMap};
 
 use metrics::{Counter, Gauge, Label};
+use tiercel_agent_capture::queued_batches;
+use tiercel_agent_enrich::EnrichMetrics;
+use tiercel_agent_host::metrics::{counter, counter_with, gauge, gauge_with};
 use tiercel_alert::{Alert, Text};
 use tiercel_detection::correlation::CorrelationCounters;
 
 use super::detector::{DetectCounters, Detector};
-use crate::capture::queued_batches;
-use crate::enrich::EnrichMetrics;
-use crate::metrics::{counter, counter_with, gauge, gauge_with};
 
 /// Metrics of the stages from enrichment to alerts.
 #[derive(Debug)]

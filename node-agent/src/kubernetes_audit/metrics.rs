@@ -1,6 +1,6 @@
 //! Metrics of the audit input.
 
-use crate::metrics::{counter, counter_with};
+use tiercel_agent_host::metrics::{counter, counter_with};
 
 /// Counts audit events that could not be parsed.
 pub(super) fn count_invalid(events: u64) {

@@ -29,7 +29,7 @@ use tracing::{info, warn};
 
 use super::metrics::{count_invalid, count_rejected};
 use super::parse::{BODY_BYTES_MAX, parse};
-use crate::metrics::REJECTIONS;
+use crate::exporter::REJECTIONS;
 
 /// One thread is enough: an API server sends one batch at a time, and evaluation runs on other
 /// threads.

@@ -31,7 +31,7 @@ use tracing::info;
 
 use super::stats::OutputStats;
 use crate::config::GrpcOutput;
-use crate::metrics::REJECTIONS;
+use crate::exporter::REJECTIONS;
 
 /// Limit for the alerts that a client has not read yet. They need about 4 MB, and cover one minute
 /// of a busy node while the client restarts.

@@ -24,6 +24,9 @@ use std::time::{Duration, Instant};
 
 use anyhow::Context as _;
 use jiff::tz::TimeZone;
+use tiercel_agent_host::clock;
+use tiercel_agent_host::internal_alert::{self, number, text};
+use tiercel_agent_uplink::FallbackOutput;
 use tiercel_alert::{Alert, Priority};
 use tiercel_detection::OutputContext;
 
@@ -36,10 +39,7 @@ use self::sink::{Lines, LogFile};
 use self::stats::{OutputCounters, OutputStats};
 use self::syslog::{Syslog, datagram};
 use self::worker::{DROPPED, Worker};
-use crate::clock;
 use crate::config::{Format, OutputsConfig};
-use crate::internal_alert::{self, number, text};
-use crate::uplink::FallbackOutput;
 
 const FILE_REMOVED: &str = "Tiercel internal: output file removed";
 

@@ -6,10 +6,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use metrics::Counter;
+use tiercel_agent_host::health::report_problem;
+use tiercel_agent_host::metrics::{counter, counter_with};
 use tracing::{info, warn};
-
-use crate::health::report_problem;
-use crate::metrics::{counter, counter_with};
 
 /// Why an alert was not written. The counters exist from the start, so that the first failure is
 /// visible as an increase.

@@ -4,11 +4,11 @@ use std::path::Path;
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+use tiercel_agent_capture::KernelEvent;
+use tiercel_agent_enrich::{Answer, Snapshot};
 use tiercel_read_buffer::{self, ReadBuffer, word};
 
 use super::{Damage, MAGIC, RecordingError, VERSION, VERSION_MIN};
-use crate::capture::KernelEvent;
-use crate::enrich::{Answer, Snapshot};
 
 /// Maximum length of a frame. The snapshot is the largest one: 10 KiB for each of 100,000
 /// processes.

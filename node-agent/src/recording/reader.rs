@@ -4,13 +4,14 @@ use std::io;
 use std::path::Path;
 use std::time::Duration;
 
-use super::frame::{Content, Frames};
-use super::{Damage, HEADER_BYTES, RecordingError};
-use crate::capture::{
+use tiercel_agent_capture::{
     CapabilityMatrix, ClassDrops, DropReport, KernelEvent, Progress, ReadResult, Source,
     SourceError,
 };
-use crate::enrich::{HostRecording, Snapshot};
+use tiercel_agent_enrich::{HostRecording, Snapshot};
+
+use super::frame::{Content, Frames};
+use super::{Damage, HEADER_BYTES, RecordingError};
 
 /// Limit of events in one batch, so that it fits into the cache of a core.
 const BATCH_MAX: usize = 512;

@@ -5,14 +5,14 @@ use std::collections::BTreeSet;
 use std::path::Path;
 
 use anyhow::Context as _;
+use tiercel_agent_capture::{
+    DropReport, KernelOptions, KernelSource, Progress, RequiredSyscalls, Scope, Source,
+};
+use tiercel_agent_enrich::containers::{ContainerOptions, Lookups};
+use tiercel_agent_enrich::{Enricher, HostRecorder, LinuxHost, Options, Snapshot};
 use tiercel_alert::Text;
 
 use super::Writer;
-use crate::capture::{
-    DropReport, KernelOptions, KernelSource, Progress, RequiredSyscalls, Scope, Source,
-};
-use crate::containers::{ContainerOptions, Lookups};
-use crate::enrich::{Enricher, HostRecorder, LinuxHost, Options, Snapshot};
 
 /// What to record.
 #[derive(Debug)]

@@ -1,12 +1,12 @@
 //! Round trips, and detection of damaged files.
 
 use proptest::prelude::*;
+use tiercel_agent_capture::kernel_event::{Entry, Exit, KernelEventData, Open};
+use tiercel_agent_capture::{Class, KernelEvent, Progress, ReadResult, Source};
+use tiercel_agent_enrich::containers::ContainerCandidate;
+use tiercel_agent_enrich::{Answer, Host, ScannedProcess, Snapshot};
 
 use super::*;
-use crate::capture::kernel_event::{Entry, Exit, KernelEventData, Open};
-use crate::capture::{Class, KernelEvent, Progress, ReadResult, Source};
-use crate::containers::ContainerCandidate;
-use crate::enrich::{Answer, Host, ScannedProcess, Snapshot};
 
 fn snapshot() -> Snapshot {
     let init = ScannedProcess {

@@ -4,10 +4,11 @@ use std::fs::File;
 use std::io::{BufWriter, Write};
 use std::path::Path;
 
+use tiercel_agent_capture::KernelEvent;
+use tiercel_agent_enrich::{Answer, Snapshot};
+
 use super::frame::{FRAME_BYTES_MAX, FrameRef};
 use super::{HEADER_BYTES, MAGIC, RecordingError, VERSION};
-use crate::capture::KernelEvent;
-use crate::enrich::{Answer, Snapshot};
 
 /// Writes a capture file.
 #[derive(Debug)]

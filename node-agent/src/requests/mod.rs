@@ -10,6 +10,11 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use actix::Recipient;
+use tiercel_agent_capture::Scope;
+use tiercel_agent_host::time_debt::TimeDebt;
+use tiercel_agent_journal::Reader;
+use tiercel_agent_response::ResponderHandle;
+use tiercel_agent_uplink::RequestHandler;
 use tiercel_alert::Redactor;
 use tiercel_detection::event::Process;
 use tiercel_proto::v1::{self, agent_request, agent_response};
@@ -17,13 +22,8 @@ use tokio::runtime::Handle;
 use tokio::sync::Mutex;
 use tokio::time::timeout_at;
 
-use crate::capture::Scope;
 use crate::config::{Config, ResponseSection};
 use crate::detect::actor::ListProcesses;
-use crate::journal::{self, Reader};
-use crate::respond::ResponderHandle;
-use crate::time_debt::TimeDebt;
-use crate::uplink::RequestHandler;
 
 /// Limit for one search. The default size of the journal takes about as long on a slow machine.
 const SEARCH_TIME_MAX: Duration = Duration::from_secs(3);
@@ -79,7 +79,8 @@ impl Requests {
             return Err("it has searched too much; try again in a minute".to_owned());
         }
 
-        let found = journal::search(reader, text, deadline.min(started + SEARCH_TIME_MAX));
+        let found =
+            tiercel_agent_journal::search(reader, text, deadline.min(started + SEARCH_TIME_MAX));
         debt.add(started.elapsed() * DEBT_FACTOR, started);
         found.map_err(|error| format!("it cannot read its journal: {error}"))
     }

@@ -5,14 +5,13 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use prost::Message as _;
+use tiercel_agent_enrich::{ip_sockets, is_running};
+use tiercel_agent_journal::{lasting_part, masked, origin_of};
+use tiercel_agent_response::ResponderHandle;
 use tiercel_alert::Redactor;
 use tiercel_detection::event::Process;
 use tiercel_proto::journal::{ANSWER_BYTES_MAX, shorten};
 use tiercel_proto::v1;
-
-use crate::enrich::{ip_sockets, is_running};
-use crate::journal::{lasting_part, masked, origin_of};
-use crate::respond::ResponderHandle;
 
 /// Limits for an answer. A person cannot read more.
 const PROCESSES_MAX: usize = 100;

@@ -8,6 +8,7 @@ use std::{fs, io};
 use anyhow::{Context as _, bail, ensure};
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use serde_json::Value;
+use tiercel_agent_host::health::report_problem;
 use tiercel_detection::{LoadOptions, RuleFile, RuleSet};
 use tiercel_disk::{Durability, write_atomically};
 use tiercel_oci::{Artifact, Reference, Registry};
@@ -16,7 +17,6 @@ use tracing::info;
 
 use super::files::{self, Pulled, one_line};
 use crate::config::PullConfig;
-use crate::health::report_problem;
 
 const COMPONENT: &str = "rule_artifacts";
 

@@ -10,6 +10,8 @@ use flate2::Compression;
 use flate2::write::GzEncoder;
 use ring::digest::{SHA256, digest};
 use serde_json::{Value, json};
+use tiercel_agent_capture::recorded_kinds;
+use tiercel_agent_host::health::report_problem;
 use tiercel_alert::Priority;
 use tiercel_config::sigma;
 use tiercel_detection::event::KindSet;
@@ -17,9 +19,7 @@ use tiercel_detection::rule::{Diagnostic, Selector};
 use tiercel_detection::{LoadOptions, LoadReport, Matching, RuleFile, RuleSet};
 
 use super::builtin;
-use crate::capture::syscall::recorded_kinds;
 use crate::config::{CaptureSource, RulesConfig};
-use crate::health::report_problem;
 
 /// Largest rule file. All official files together have 140 kB, a list of a million hashes has 70
 /// MB.
@@ -518,7 +518,7 @@ mod tests {
                 &LoadOptions::default(),
             );
             assert!(report.is_ok(), "{report}");
-            crate::capture::reads_environment(&rules)
+            tiercel_agent_capture::reads_environment(&rules)
         };
         assert!(check(true));
         assert!(!check(false));

@@ -3,13 +3,13 @@
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
+use tiercel_agent_host::internal_alert::{number, text};
 use tiercel_alert::{FieldValue, Priority, Text};
 use tiercel_detection::Matching;
 use tiercel_detection::event::{EventSource, KindSet};
 use tiercel_detection::rule::{Code, Diagnostic, Rule};
 
 use super::files::{LoadedRules, sha256};
-use crate::internal_alert::{number, text};
 
 /// The limit for the rule names in one field of an alert. The field `n_...` has the full number.
 const NAMES_MAX: usize = 30;

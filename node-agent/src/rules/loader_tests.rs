@@ -4,12 +4,12 @@ use std::fs;
 use std::process::Command;
 
 use tempfile::TempDir;
+use tiercel_agent_capture::recorded_kinds;
 use tiercel_alert::Priority;
 use tiercel_detection::RuleFile;
 
 use super::files::Pulled;
 use super::loader::{Outcome, RuleLoader};
-use crate::capture::syscall::recorded_kinds;
 use crate::config::{Config, RulesConfig};
 
 /// Defines `rule NAME CONDITION [KEYS]` for the shell commands that change the files.
@@ -179,7 +179,7 @@ fn skipped_files_are_reported_except_for_the_defaults_of_falco() {
         "/etc/falco/falco_rules.local.yaml".into(),
     ]);
     assert_eq!(state(&node.start()), state(&Node::new().start()));
-    let reported = crate::health::components()
+    let reported = tiercel_agent_host::health::components()
         .all()
         .into_iter()
         .find(|it| it.name == "rule_files")

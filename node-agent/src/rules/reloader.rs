@@ -4,6 +4,11 @@ use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use actix::{Message, Recipient};
+use tiercel_agent_host::clock::now;
+use tiercel_agent_host::internal_alert::{self, number, text};
+use tiercel_agent_host::memory::release_free;
+use tiercel_agent_host::metrics::{counter, counter_with, gauge};
+use tiercel_agent_uplink::BundleExchange;
 use tiercel_alert::{FieldValue, Priority, Text};
 use tiercel_detection::OutputContext;
 use tokio::signal::unix::Signal;
@@ -17,12 +22,8 @@ use super::inventory::{CHANGE_KINDS, RuleChanges};
 use super::loader::{Outcome, RuleLoader};
 use super::state::RulesState;
 use super::watch::RuleWatch;
-use crate::clock::now;
 use crate::config::ConfigSource;
-use crate::internal_alert::{self, InternalAlert, number, text};
-use crate::memory::release_free;
-use crate::metrics::{counter, counter_with, gauge};
-use crate::uplink::BundleExchange;
+use crate::messages::InternalAlert;
 
 const CHANGED: &str = "Tiercel internal: rules changed";
 const RELOAD_FAILED: &str = "Tiercel internal: rules reload failed";

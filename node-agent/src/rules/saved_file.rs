@@ -4,10 +4,9 @@
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
+use tiercel_agent_host::health::report_problem;
 use tiercel_disk::{Durability, write_atomically};
 use tracing::warn;
-
-use crate::health::report_problem;
 
 /// A file whose failed write does not stop the agent. The health component `saved/NAME` is degraded
 /// until [`Self::retry`] has succeeded.
@@ -74,10 +73,10 @@ pub(super) fn store(path: &Path, bytes: Option<&[u8]>) -> io::Result<()> {
 
 #[cfg(test)]
 mod tests {
+    use tiercel_agent_host::health::components;
     use tiercel_health::State;
 
     use super::*;
-    use crate::health::components;
 
     #[test]
     fn failed_write_is_shown_until_a_retry_succeeds() {

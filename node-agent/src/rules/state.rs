@@ -6,13 +6,13 @@ use std::sync::Arc;
 
 use arc_swap::ArcSwap;
 use serde_json::{Value, json};
+use tiercel_agent_host::clock::now;
+use tiercel_agent_host::health::components;
+use tiercel_agent_host::metrics::{gauge, gauge_with};
 use tiercel_health::State;
 
 use super::files::FileDigest;
 use super::inventory::{InactiveReason, Inventory};
-use crate::clock::now;
-use crate::health::components;
-use crate::metrics::{gauge, gauge_with};
 
 /// The file is active as it is on disk.
 const LOADED: &str = "loaded";

@@ -11,6 +11,10 @@ use std::time::Duration;
 
 use actix::prelude::*;
 use metrics::Counter;
+use tiercel_agent_capture::actor::{VerifyHooks, register};
+use tiercel_agent_host::clock::now;
+use tiercel_agent_host::health::{HEARTBEAT, Stage};
+use tiercel_agent_host::metrics::counter;
 use tiercel_alert::{Alert, Priority};
 use tiercel_detection::OutputContext;
 use tokio::io::unix::AsyncFd;
@@ -18,11 +22,7 @@ use tracing::{error, warn};
 
 use super::monitor::{Monitor, drop_alert};
 use super::repair;
-use crate::capture::actor::{VerifyHooks, register};
-use crate::clock::now;
-use crate::health::{HEARTBEAT, Stage};
-use crate::internal_alert::InternalAlert;
-use crate::metrics::counter;
+use crate::messages::InternalAlert;
 use crate::rules::{RuleWriter, TakeRuleWriter};
 
 /// The mailbox receives only control messages.

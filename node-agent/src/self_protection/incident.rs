@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 
 use nix::sys::signal::Signal;
+use tiercel_agent_host::internal_alert::{self, number, text};
 use tiercel_alert::{Alert, FieldValue, Priority, Text, Timestamp};
 use tiercel_detection::OutputContext;
 use tiercel_ebpf::self_protection::{
@@ -11,7 +12,6 @@ use tiercel_ebpf::self_protection::{
 };
 
 use super::offending_process::{OffendingProcess, zero_terminated};
-use crate::internal_alert::{self, number, text};
 
 /// The resources of setrlimit(2), by number.
 const RESOURCES: &str = "CPU FSIZE DATA STACK CORE RSS NPROC NOFILE MEMLOCK AS LOCKS SIGPENDING MSGQUEUE NICE RTPRIO RTTIME";

@@ -4,6 +4,14 @@ use std::fs;
 use std::os::fd::{AsFd, BorrowedFd};
 use std::path::{Path, PathBuf};
 
+use tiercel_agent_capture::{
+    BpfObjects, SelfProtection, SelfProtectionError, SelfProtectionPrograms, pinned_signal,
+};
+use tiercel_agent_enrich::{Host as _, LinuxHost};
+use tiercel_agent_host::clock::boot_ns;
+use tiercel_agent_host::host_files::own_host_pid;
+use tiercel_agent_host::internal_alert::{self, number};
+use tiercel_agent_host::metrics::{counter, gauge};
 use tiercel_alert::{Alert, Priority, Timestamp};
 use tiercel_detection::OutputContext;
 use tiercel_ebpf::self_protection::{TamperEvent, UNREPORTED_DROPPED, UNREPORTED_REPEATED};
@@ -15,15 +23,6 @@ use super::incident_log::IncidentLog;
 use super::offending_process::OffendingProcess;
 use super::rule_writers::RuleWriters;
 use super::run_marker::RunMarker;
-use crate::capture::BpfObjects;
-use crate::capture::kernel::self_protection::{
-    SelfProtection, SelfProtectionError, SelfProtectionPrograms, pinned_signal,
-};
-use crate::clock::boot_ns;
-use crate::enrich::{Host as _, LinuxHost};
-use crate::host_files::own_host_pid;
-use crate::internal_alert::{self, number};
-use crate::metrics::{counter, gauge};
 use crate::rules::RuleWriter;
 
 /// The mount point of the BPF file system.
@@ -161,7 +160,7 @@ impl Monitor {
         let mut alerts: Vec<Alert> = self.startup_alert.take().into_iter().collect();
 
         for _ in 0..EVENTS_MAX {
-            let Some(event) = self.programs.next() else {
+            let Some(event) = self.programs.next_event() else {
                 break;
             };
             if let Some(incident) = self.incident(&event, boot_offset_ns)

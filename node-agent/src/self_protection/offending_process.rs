@@ -1,12 +1,11 @@
 //! The process that accessed the agent: data that the kernel copied at that time, completed from
 //! /proc.
 
+use tiercel_agent_enrich::containers::container_id_in_path;
+use tiercel_agent_enrich::{Host, LinuxHost, ScannedProcess};
+use tiercel_agent_host::internal_alert::{number, text};
 use tiercel_alert::{FieldValue, Text};
 use tiercel_ebpf::self_protection::Actor;
-
-use crate::containers::container_id_in_path;
-use crate::enrich::{Host, LinuxHost, ScannedProcess};
-use crate::internal_alert::{number, text};
 
 /// A clock tick in /proc: USER_HZ is 100 on all supported architectures.
 const TICK_NS: u64 = 10_000_000;

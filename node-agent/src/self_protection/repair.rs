@@ -1,11 +1,10 @@
 //! Alerts that report that capture has restored a BPF object of the agent. The process that changed
 //! the object is named in a separate alert.
 
+use tiercel_agent_capture::Repair;
+use tiercel_agent_host::internal_alert::{self, number, text};
 use tiercel_alert::{Alert, Priority, Timestamp};
 use tiercel_detection::OutputContext;
-
-use crate::capture::Repair;
-use crate::internal_alert::{self, number, text};
 
 const RULE: &str = "Tiercel internal: agent BPF objects restored";
 

@@ -7,9 +7,9 @@ use std::path::{Path, PathBuf};
 
 use nix::fcntl::AT_FDCWD;
 use nix::sys::fanotify::{EventFFlags, Fanotify, InitFlags, MarkFlags, MaskFlags};
+use tiercel_agent_host::host_files::has_host_pids;
 
 use super::file_watch::{READ_BYTES, events};
-use crate::host_files::has_host_pids;
 
 /// The events that are watched on a file or link.
 const OF_FILE: MaskFlags = MaskFlags::FAN_MODIFY

@@ -11,12 +11,12 @@ use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::{Path, PathBuf};
 use std::time::UNIX_EPOCH;
 
+use tiercel_agent_host::internal_alert::{self, number};
 use tiercel_alert::{Alert, Priority, Timestamp};
 use tiercel_detection::OutputContext;
 
 use super::incident::Incident;
 use super::limits::Limits;
-use crate::internal_alert::{self, number};
 
 const FILE_NAME: &str = "running";
 

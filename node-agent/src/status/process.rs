@@ -4,10 +4,11 @@ use std::time::Duration;
 
 use procfs::process::Process;
 use procfs::{Current as _, Uptime};
+use tiercel_agent_host::clock::now;
+use tiercel_agent_host::metrics::{counter, counter_with, gauge, gauge_with};
 
 use super::versions::{VERSION, kernel_release};
-use crate::clock::now;
-use crate::metrics::{REJECTIONS, counter, counter_with, gauge, gauge_with};
+use crate::exporter::REJECTIONS;
 
 /// Updates the metrics of rejected connections, memory, CPU time and uptime. Called for each
 /// scrape.

@@ -18,6 +18,7 @@ use axum::{Json, Router};
 use metrics_exporter_prometheus::PrometheusHandle;
 use rustls::ServerConfig;
 use serde_json::{Value, json};
+use tiercel_agent_host::health::components;
 use tiercel_health::Component;
 use tiercel_http_server::{Limits, Protocol, RunningServer, remote_address};
 use tokio::sync::Mutex;
@@ -25,8 +26,7 @@ use tracing::{error, info};
 
 use super::{process, versions};
 use crate::config::WebserverOptions;
-use crate::health::components;
-use crate::metrics::REJECTIONS;
+use crate::exporter::REJECTIONS;
 
 /// This is far more than probes and scrapers need.
 const CONNECTIONS_MAX: usize = 64;

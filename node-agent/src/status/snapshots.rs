@@ -7,15 +7,16 @@ use std::path::Path;
 
 use actix::Recipient;
 use metrics_exporter_prometheus::PrometheusHandle;
+use tiercel_agent_host::clock::now;
+use tiercel_agent_host::health::report_problem;
+use tiercel_agent_host::internal_alert::{self, number, text};
 use tiercel_alert::{Alert, FieldValue, Priority, Text};
 use tiercel_detection::OutputContext;
 
 use super::process;
 use super::versions::{VERSION, kernel_release};
-use crate::clock::now;
 use crate::config::SnapshotConfig;
-use crate::health::report_problem;
-use crate::internal_alert::{self, InternalAlert, number, text};
+use crate::messages::InternalAlert;
 
 const RULE: &str = "Falco internal: metrics snapshot";
 

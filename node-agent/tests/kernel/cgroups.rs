@@ -3,7 +3,7 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use tiercel_agent::capture::kernel_event::{CgroupChange, KernelEventData};
+use tiercel_agent_capture::kernel_event::{CgroupChange, KernelEventData};
 
 use crate::harness::{capture, skip};
 

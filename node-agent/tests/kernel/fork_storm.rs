@@ -3,9 +3,9 @@
 use std::collections::HashMap;
 use std::num::NonZeroUsize;
 
-use tiercel_agent::capture::KernelEvent;
 use tiercel_agent::detect::Detector;
-use tiercel_agent::enrich::{Enricher, HostRecording, LinuxHost, Options, Snapshot};
+use tiercel_agent_capture::KernelEvent;
+use tiercel_agent_enrich::{Enricher, HostRecording, LinuxHost, Options, Snapshot};
 use tiercel_alert::Alert;
 use tiercel_detection::{LoadOptions, OutputContext, RuleFile, RuleSet, TimeFormat};
 

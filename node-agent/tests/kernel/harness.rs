@@ -6,10 +6,9 @@ use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
 use tempfile::TempDir;
-use tiercel_agent::capture::kernel_event::{KernelEventData, Open, PathCall, Scalar};
-use tiercel_agent::capture::syscall::kind_of;
-use tiercel_agent::capture::{
-    KernelEvent, KernelOptions, KernelSource, Progress, RequiredSyscalls, Scope, Source,
+use tiercel_agent_capture::kernel_event::{KernelEventData, Open, PathCall, Scalar};
+use tiercel_agent_capture::{
+    KernelEvent, KernelOptions, KernelSource, Progress, RequiredSyscalls, Scope, Source, kind_of,
 };
 pub(crate) use tiercel_skip::skip;
 

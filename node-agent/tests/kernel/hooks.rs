@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use tiercel_agent::capture::kernel_event::KernelEventData;
-use tiercel_agent::capture::{
+use tiercel_agent_capture::kernel_event::KernelEventData;
+use tiercel_agent_capture::{
     Attachment, BackEnd, HookState, KernelEvent, KernelOptions, KernelSource, RequiredSyscalls,
     SelfProtectionLevel, Source,
 };

@@ -16,12 +16,12 @@ use nix::sys::socket::{MsgFlags, SockaddrIn, sendmsg};
 use proptest::prelude::*;
 use proptest::strategy::ValueTree as _;
 use proptest::test_runner::TestRunner;
-use tiercel_agent::capture::kernel_event::KernelEventData;
-use tiercel_agent::capture::{
+use tiercel_agent::detect::Detector;
+use tiercel_agent_capture::kernel_event::KernelEventData;
+use tiercel_agent_capture::{
     FilteredSyscalls, KernelEvent, KernelOptions, KernelSource, RequiredSyscalls, Source as _,
 };
-use tiercel_agent::detect::Detector;
-use tiercel_agent::enrich::{Enricher, LinuxHost, Options};
+use tiercel_agent_enrich::{Enricher, LinuxHost, Options};
 use tiercel_alert::Alert;
 use tiercel_detection::{LoadOptions, Matching, OutputContext, RuleFile, RuleSet, TimeFormat};
 

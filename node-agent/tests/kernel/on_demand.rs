@@ -5,10 +5,10 @@ use std::io::{Read as _, Write as _};
 use std::process::{Command, Stdio};
 use std::sync::Arc;
 
-use tiercel_agent::capture::kernel_event::KernelEventData;
-use tiercel_agent::capture::{KernelEvent, KernelOptions, KernelSource, RequiredSyscalls, Scope};
 use tiercel_agent::detect::Detector;
-use tiercel_agent::enrich::{Enricher, LinuxHost, OnDemandState, Options};
+use tiercel_agent_capture::kernel_event::KernelEventData;
+use tiercel_agent_capture::{KernelEvent, KernelOptions, KernelSource, RequiredSyscalls, Scope};
+use tiercel_agent_enrich::{Enricher, LinuxHost, OnDemandState, Options};
 use tiercel_alert::{Alert, FieldValue};
 use tiercel_detection::{LoadOptions, OutputContext, RuleFile, RuleSet, TimeFormat};
 

@@ -4,8 +4,8 @@ use std::fs;
 use std::path::Path;
 
 use expect_test::expect;
-use tiercel_agent::capture::{KernelSource, Source};
-use tiercel_agent::enrich::{Enricher, LinuxHost, Options};
+use tiercel_agent_capture::{KernelSource, Source};
+use tiercel_agent_enrich::{Enricher, LinuxHost, Options};
 use tiercel_detection::event::Process;
 
 use crate::harness::{Workload, capture_with};

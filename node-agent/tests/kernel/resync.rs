@@ -6,8 +6,8 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use nix::time::{ClockId, clock_gettime};
-use tiercel_agent::capture::{KernelOptions, KernelSource, Source};
-use tiercel_agent::enrich::{Enricher, Host, LinuxHost, Options, RunningProcess};
+use tiercel_agent_capture::{KernelOptions, KernelSource, Source};
+use tiercel_agent_enrich::{Enricher, Host, LinuxHost, Options, RunningProcess};
 
 use crate::harness::{TIMEOUT, Workload, missing_requirement, skip};
 use crate::workload::STOP;

@@ -6,8 +6,8 @@ use std::path::{Path, PathBuf};
 
 use nix::mount::{MsFlags, mount, umount};
 use nix::sched::{CloneFlags, unshare};
-use tiercel_agent::capture::kernel_event::KernelEventData;
-use tiercel_agent::capture::{KernelOptions, KernelSource, RequiredSyscalls, Scope};
+use tiercel_agent_capture::kernel_event::KernelEventData;
+use tiercel_agent_capture::{KernelOptions, KernelSource, RequiredSyscalls, Scope};
 use tiercel_detection::event::kinds;
 
 use crate::harness::{Workload, capture_with, drain_until, is_exit_of, skip};

@@ -7,7 +7,7 @@ use std::os::fd::RawFd;
 use aya::maps::{Array, Map, MapData};
 use nix::mount::{MntFlags, MsFlags, mount, umount2};
 use nix::sched::{CloneFlags, unshare};
-use tiercel_agent::capture::{BackEnd, HookState, KernelSource, Repair, Source};
+use tiercel_agent_capture::{BackEnd, HookState, KernelSource, Repair, Source};
 
 use crate::harness::{Workload, capture, capture_with, missing_requirement};
 

@@ -5,7 +5,7 @@ use std::io::{self, Write};
 
 use anyhow::bail;
 use serde_json::{Value, json};
-use tiercel_agent::capture::syscall::recorded_kinds;
+use tiercel_agent_capture::recorded_kinds;
 use tiercel_detection::Rule;
 use tiercel_detection::event::{EventKind, EventSource};
 use tiercel_detection::field::{ArgumentRule, Class, Field, FieldFlags, FieldId};

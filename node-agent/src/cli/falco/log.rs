@@ -23,6 +23,7 @@ pub(super) fn start(settings: &Settings, verbose: bool) {
 
     // Libraries log only warnings and errors, because Falco's log has none of their other messages.
     let others = if level == "off" { "off" } else { "warn" };
+    // Targets match by prefix, so `tiercel_agent` covers all agent crates.
     let filter = EnvFilter::new(format!("{others},tiercel_agent={level}"));
     let builder = tracing_subscriber::fmt()
         .with_env_filter(filter)

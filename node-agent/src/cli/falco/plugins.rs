@@ -4,7 +4,7 @@ use std::net::{Ipv6Addr, SocketAddr};
 use std::path::PathBuf;
 
 use anyhow::{Context as _, bail};
-use tiercel_agent::containers::Engine;
+use tiercel_agent_enrich::containers::Engine;
 
 use super::keys::Keys;
 

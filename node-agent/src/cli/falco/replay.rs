@@ -6,14 +6,14 @@ use std::time::{Duration, Instant};
 
 use anyhow::Context as _;
 use jiff::tz::TimeZone;
-use tiercel_agent::clock::now;
 use tiercel_agent::config::{Config, DropAction, DropPolicy};
 use tiercel_agent::detect::Statistics;
 use tiercel_agent::kubernetes_audit::AuditFile;
 use tiercel_agent::outputs::Outputs;
-use tiercel_agent::seccomp;
+use tiercel_agent::scap;
 use tiercel_agent::self_protection::privileges;
-use tiercel_agent::{internal_alert, scap};
+use tiercel_agent_host::clock::now;
+use tiercel_agent_host::{internal_alert, seccomp};
 use tiercel_alert::{Alert, Priority, Timestamp, TokenBucket};
 use tiercel_detection::{Engine, OutputContext, RuleSet};
 use tracing::{error, info, warn};

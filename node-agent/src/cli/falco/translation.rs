@@ -10,7 +10,7 @@ use tiercel_agent::config::{
     CaptureSource, Config, ConfigSource, KubernetesAuditConfig, RulesConfig, WebhookConfig,
     WebhookTls, host_name,
 };
-use tiercel_agent::containers::{ContainerOptions, Engine, RuntimeSockets};
+use tiercel_agent_enrich::containers::{ContainerOptions, Engine, RuntimeSockets};
 use tiercel_detection::event::EventSource;
 use tiercel_detection::rule::Addition;
 use tracing::{info, warn};

@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
+use tiercel_agent_enrich::containers::{ApiServer, node_labels};
 use tiercel_proto::bundle::Labels;
 use tokio::sync::watch;
 use tracing::warn;
 
 use crate::config::BundlesConfig;
-use crate::containers::{ApiServer, node_labels};
 
 /// How often the labels are read from Kubernetes: 5,000 nodes send 83 requests per second.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(60);

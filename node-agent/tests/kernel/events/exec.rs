@@ -1,7 +1,7 @@
 //! exec, fork and exit.
 
-use tiercel_agent::capture::kernel_event::{Exec, KernelEventData};
-use tiercel_agent::capture::{KernelEvent, KernelSource};
+use tiercel_agent_capture::kernel_event::{Exec, KernelEventData};
+use tiercel_agent_capture::{KernelEvent, KernelSource};
 
 use crate::harness::{Captured, Workload, call_name, capture, capture_with};
 

@@ -3,7 +3,7 @@
 use std::os::unix::fs::MetadataExt;
 
 use expect_test::{Expect, expect};
-use tiercel_agent::capture::kernel_event::Open;
+use tiercel_agent_capture::kernel_event::Open;
 
 use crate::harness::{Captured, call_name, capture};
 use crate::numbers::check_calls;
@@ -169,7 +169,7 @@ fn paths_across_mounts_are_resolved() {
 #[cfg(target_arch = "x86_64")]
 #[test]
 fn compat_syscalls_are_translated() {
-    use tiercel_agent::capture::kernel_event::{Entry, KernelEventData};
+    use tiercel_agent_capture::kernel_event::{Entry, KernelEventData};
 
     let Some(captured) = capture("open through int 0x80") else {
         return;

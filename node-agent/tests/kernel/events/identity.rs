@@ -1,7 +1,7 @@
 //! System calls with numeric arguments, and duplicated descriptors.
 
 use expect_test::expect;
-use tiercel_agent::capture::kernel_event::{Address, KernelEventData, Scalar};
+use tiercel_agent_capture::kernel_event::{Address, KernelEventData, Scalar};
 
 use crate::harness::{Captured, call_name, capture};
 use crate::numbers::check_calls;

@@ -1,7 +1,7 @@
 //! Socket system calls.
 
 use expect_test::expect;
-use tiercel_agent::capture::kernel_event::{Address, KernelEventData, Network};
+use tiercel_agent_capture::kernel_event::{Address, KernelEventData, Network};
 use tiercel_detection::field::EventView;
 use tiercel_detection::output::Format;
 

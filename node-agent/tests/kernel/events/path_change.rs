@@ -1,7 +1,7 @@
 //! Path arguments that change during the system call.
 
-use tiercel_agent::capture::kernel_event::KernelEventData;
-use tiercel_agent::enrich::{Enricher, LinuxHost, Options};
+use tiercel_agent_capture::kernel_event::KernelEventData;
+use tiercel_agent_enrich::{Enricher, LinuxHost, Options};
 use tiercel_detection::event::kinds;
 
 use crate::harness::{call_name, capture};

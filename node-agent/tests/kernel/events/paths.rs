@@ -1,7 +1,7 @@
 //! System calls with path arguments.
 
 use expect_test::{Expect, expect};
-use tiercel_agent::capture::kernel_event::{PathCall, UserPath};
+use tiercel_agent_capture::kernel_event::{PathCall, UserPath};
 
 use crate::harness::{Captured, call_name, capture};
 use crate::numbers::{check_calls, native_name};

@@ -11,9 +11,9 @@ use std::collections::BTreeMap;
 use std::io::Write;
 
 use regex::Regex;
-use tiercel_agent::capture::kernel_event::{Entry, KernelEvent};
-use tiercel_agent::capture::{KernelSource, RequiredSyscalls};
-use tiercel_agent::enrich::{Enricher, LinuxHost, Options};
+use tiercel_agent_capture::kernel_event::{Entry, KernelEvent};
+use tiercel_agent_capture::{KernelSource, RequiredSyscalls};
+use tiercel_agent_enrich::{Enricher, LinuxHost, Options};
 use tiercel_detection::event::{Event, SyscallInterface};
 use tiercel_detection::field::EventView;
 use tiercel_detection::output::Format;

@@ -1,0 +1,102 @@
+//! Decodes the socket addresses in records.
+
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+
+use super::text::{empty, lossy, until_zero};
+use crate::kernel_event::{Address, Text};
+
+pub(super) fn v4(bytes: [u8; 16]) -> IpAddr {
+    Ipv4Addr::new(bytes[0], bytes[1], bytes[2], bytes[3]).into()
+}
+
+pub(super) fn v6(bytes: [u8; 16]) -> IpAddr {
+    Ipv6Addr::from(bytes).to_canonical()
+}
+
+/// Returns an endpoint of an internet socket; `None` if it has neither an address nor a port.
+pub(super) fn endpoint(ip: IpAddr, port: u16) -> Option<Address> {
+    (port != 0 || !ip.is_unspecified()).then_some(Address::Ip(ip, port))
+}
+
+/// Decodes a `struct sockaddr`; `None` if it is incomplete.
+pub(super) fn socket_address(bytes: &[u8]) -> Option<Address> {
+    let (family, rest) = bytes.split_first_chunk::<2>()?;
+    let family = u16::from_ne_bytes(*family);
+
+    // Both internet families have the port directly after the family.
+    let port = || rest.first_chunk::<2>().copied().map(u16::from_be_bytes);
+
+    Some(match i32::from(family) {
+        libc::AF_INET => {
+            let ip = Ipv4Addr::from(*rest.get(2..)?.first_chunk::<4>()?);
+            Address::Ip(ip.into(), port()?)
+        }
+        libc::AF_INET6 => {
+            // The port (2 bytes) and the flow label (4 bytes) precede the address.
+            let ip = Ipv6Addr::from(*rest.get(6..)?.first_chunk::<16>()?);
+            Address::Ip(ip.to_canonical(), port()?)
+        }
+        libc::AF_UNIX => Address::Unix(unix_name(rest)),
+        _ => Address::Other(family),
+    })
+}
+
+/// Decodes a path up to its zero byte, or an abstract name, which is prefixed with `@`.
+fn unix_name(bytes: &[u8]) -> Text {
+    match bytes.split_first() {
+        None => empty(),
+        Some((0, [])) => empty(),
+        Some((0, name)) => {
+            format!("@{}", String::from_utf8_lossy(name).trim_end_matches('\0')).into()
+        }
+        Some(_) => lossy(until_zero(bytes)),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn addresses_of_each_family() {
+        #[track_caller]
+        fn check(bytes: &[u8], expected: Option<Address>) {
+            assert_eq!(socket_address(bytes), expected);
+        }
+
+        // Each input is a `sockaddr`, whose first two bytes are the family. IPv4 is 2, followed by
+        // the port (0x1f90 is 8080) and the address.
+        check(
+            b"\x02\0\x1f\x90\x7f\0\0\x01",
+            Some(Address::Ip(Ipv4Addr::LOCALHOST.into(), 8080)),
+        );
+
+        // IPv6 is 10, followed by the port (0x50 is 80), four bytes of flow information, and the
+        // address. This one is `::ffff:10.0.0.1`, a mapped IPv4 address, and is returned as IPv4.
+        let mapped = [
+            &b"\x0a\0\x00\x50\0\0\0\0"[..],
+            &[0; 10],
+            &[0xff, 0xff, 10, 0, 0, 1],
+        ]
+        .concat();
+        check(
+            &mapped,
+            Some(Address::Ip(Ipv4Addr::new(10, 0, 0, 1).into(), 80)),
+        );
+
+        // Unix is 1. A path ends at its first zero byte, and an abstract name begins with one.
+        check(
+            b"\x01\0/run/a.sock\0junk",
+            Some(Address::Unix("/run/a.sock".into())),
+        );
+        check(b"\x01\0\0name", Some(Address::Unix("@name".into())));
+        check(b"\x01\0", Some(Address::Unix("".into())));
+
+        // Of another family, only the number is kept.
+        check(b"\x10\0whatever", Some(Address::Other(16)));
+
+        // Truncated addresses are rejected.
+        check(b"\x02\0\x1f", None);
+        check(b"\x02", None);
+    }
+}

@@ -1,0 +1,292 @@
+//! Decodes records of the BPF programs into kernel events. No input can cause a panic.
+
+mod address;
+mod tail;
+mod text;
+
+use std::net::IpAddr;
+
+use tiercel_ebpf::abi;
+
+use self::tail::{Tail, is_cut};
+use self::text::empty;
+use super::kernel_event::{
+    CgroupChange, Class, Dns, Dup, Entry, Exec, Exit, Fork, KernelEvent, KernelEventData, Network,
+    Open, PathCall, PathChange, Scalar,
+};
+
+/// A record that cannot be decoded.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum Malformed {
+    /// The record is shorter than its fixed part.
+    #[error("record of {0} bytes is too short")]
+    Short(usize),
+    /// The record type is unknown.
+    #[error("record kind {0} is unknown")]
+    Kind(u16),
+    #[error("record class {0} is unknown")]
+    Class(u8),
+}
+
+/// Decodes one record.
+pub(crate) fn kernel_event(bytes: &[u8]) -> Result<KernelEvent, Malformed> {
+    let header = abi::RecordHeader::read(bytes).ok_or(Malformed::Short(bytes.len()))?;
+    let class = class(header.class)?;
+
+    let data = match header.kind {
+        abi::RECORD_EXEC => exec(bytes),
+        abi::RECORD_FORK => fork(bytes),
+        abi::RECORD_EXIT => exit(bytes),
+        abi::RECORD_OPEN => open(bytes),
+        abi::RECORD_NETWORK => network(bytes),
+        abi::RECORD_PATH => path(bytes),
+        abi::RECORD_DUP => dup(bytes),
+        abi::RECORD_SCALAR => scalar(bytes),
+        abi::RECORD_PATH_CHANGE => path_change(bytes),
+        abi::RECORD_CGROUP => cgroup(bytes),
+        abi::RECORD_DNS => dns(bytes),
+        other => return Err(Malformed::Kind(other)),
+    }
+    .ok_or(Malformed::Short(bytes.len()))?;
+
+    Ok(KernelEvent {
+        boot_ns: header.boot_ns,
+        cpu: header.cpu,
+        class,
+        sequence: header.sequence,
+        pid: header.pid,
+        tid: header.tid,
+        started_boot_ns: header.started_boot_ns,
+        uid: header.uid,
+        gid: header.gid,
+        entry: entry(header.flags),
+        data,
+    })
+}
+
+fn entry(flags: u8) -> Entry {
+    if flags & abi::HEADER_IO_URING != 0 {
+        Entry::IoUring
+    } else if flags & abi::HEADER_COMPAT != 0 {
+        Entry::Compat
+    } else {
+        Entry::Syscall
+    }
+}
+
+fn class(class: u8) -> Result<Class, Malformed> {
+    match class {
+        abi::CLASS_CRITICAL => Ok(Class::Critical),
+        abi::CLASS_NORMAL => Ok(Class::Normal),
+        abi::CLASS_BULK => Ok(Class::Bulk),
+        other => Err(Malformed::Class(other)),
+    }
+}
+
+/// Decodes the record of an exec. Returns `None` if the record is too short.
+fn exec(bytes: &[u8]) -> Option<KernelEventData> {
+    let record = abi::ExecRecord::read(bytes)?;
+
+    // Texts and lists follow the fixed part of the record, which has only their positions.
+    let tail = Tail::after::<abi::ExecRecord>(bytes);
+    let exe = tail.file(&record.exe).unwrap_or_default();
+
+    Some(KernelEventData::Exec(Box::new(Exec {
+        syscall: record.header.syscall.into(),
+        result: record.header.result,
+        task: tail.task(&record.task),
+        filename: tail.text(record.filename),
+        exe_path: exe.path,
+        arguments: tail.strings(record.arguments),
+        environment: tail.strings(record.environment),
+        // The record of a failed exec has no working directory.
+        cwd: if record.header.result < 0 {
+            empty()
+        } else {
+            tail.path(record.cwd)
+        },
+        exe_device: exe.device,
+        exe_inode: exe.inode,
+        exe_links: exe.links,
+        exe_changed_ns: record.exe_changed_ns,
+        exe_modified_ns: record.exe_modified_ns,
+        exe_writable: record.flags & abi::EXEC_WRITABLE != 0,
+        exe_upper_layer: exe.upper_layer,
+        exe_lower_layer: exe.lower_layer,
+        exe_from_memfd: record.flags & abi::EXEC_FROM_MEMFD != 0,
+        exe_privileged: record.flags & abi::EXEC_PRIVILEGED != 0,
+        truncated: is_cut(record.arguments) || is_cut(record.environment),
+        descriptors: tail.descriptors(&record.descriptors),
+        inherited: tail.inherited(record.inherited),
+        exe_generation: record.exe_generation,
+    })))
+}
+
+fn fork(bytes: &[u8]) -> Option<KernelEventData> {
+    let record = abi::ForkRecord::read(bytes)?;
+    let tail = Tail::after::<abi::ForkRecord>(bytes);
+    Some(KernelEventData::Fork(Fork {
+        syscall: record.header.syscall.into(),
+        child: tail.task(&record.child),
+        child_pid: record.child_pid,
+        child_tid: record.child_tid,
+        child_started_boot_ns: record.child_started_boot_ns,
+    }))
+}
+
+fn exit(bytes: &[u8]) -> Option<KernelEventData> {
+    let record = abi::ExitRecord::read(bytes)?;
+    Some(KernelEventData::Exit(Exit {
+        code: record.code,
+        last_thread: record.last_thread != 0,
+        reaper_pid: record.reaper_pid,
+    }))
+}
+
+fn open(bytes: &[u8]) -> Option<KernelEventData> {
+    let record = abi::OpenRecord::read(bytes)?;
+    let tail = Tail::after::<abi::OpenRecord>(bytes);
+    let path = tail.given(&record.path);
+    Some(KernelEventData::Open(Open {
+        syscall: record.header.syscall.into(),
+        result: record.header.result,
+        directory_fd: path.directory_fd,
+        directory: path.directory,
+        given: path.given,
+        flags: record.flags,
+        mode: record.mode,
+        resolve: record.resolve,
+        created: record.created != 0,
+        file: tail.file(&record.file),
+        origin: (record.origin.length != 0).then(|| tail.path(record.origin)),
+        uncertain: record.uncertain != 0,
+        generation: record.generation,
+    }))
+}
+
+fn network(bytes: &[u8]) -> Option<KernelEventData> {
+    let record = abi::NetworkRecord::read(bytes)?;
+    let tail = Tail::after::<abi::NetworkRecord>(bytes);
+    Some(KernelEventData::Network(Network {
+        syscall: record.header.syscall.into(),
+        result: record.header.result,
+        fd: record.fd,
+        arguments: record.arguments,
+        socket: tail.socket(&record.socket),
+        given: address::socket_address(tail.bytes(record.given)),
+        data: tail.bytes(record.data).to_vec(),
+    }))
+}
+
+fn path(bytes: &[u8]) -> Option<KernelEventData> {
+    let record = abi::PathRecord::read(bytes)?;
+    let tail = Tail::after::<abi::PathRecord>(bytes);
+    Some(KernelEventData::Path(PathCall {
+        syscall: record.header.syscall.into(),
+        result: record.header.result,
+        arguments: record.arguments,
+        first: tail.given(&record.first),
+        second: (record.second.flags & abi::GIVEN_PRESENT != 0).then(|| tail.given(&record.second)),
+        file: tail.file(&record.file),
+        text: tail.text(record.text),
+    }))
+}
+
+fn dup(bytes: &[u8]) -> Option<KernelEventData> {
+    let record = abi::DupRecord::read(bytes)?;
+    let tail = Tail::after::<abi::DupRecord>(bytes);
+    Some(KernelEventData::Dup(Dup {
+        syscall: record.header.syscall.into(),
+        result: record.header.result,
+        arguments: record.arguments,
+        file: tail.file(&record.file),
+        socket: tail.socket(&record.socket),
+        descriptors: tail.descriptors(&record.descriptors),
+    }))
+}
+
+fn scalar(bytes: &[u8]) -> Option<KernelEventData> {
+    let record = abi::ScalarRecord::read(bytes)?;
+    let tail = Tail::after::<abi::ScalarRecord>(bytes);
+    Some(KernelEventData::Scalar(Scalar {
+        syscall: record.header.syscall.into(),
+        result: record.header.result,
+        arguments: record.arguments,
+        text: tail.text(record.text),
+        file: tail.file(&record.file),
+        task: (record.task.present != 0).then(|| Box::new(tail.task(&record.task))),
+    }))
+}
+
+fn path_change(bytes: &[u8]) -> Option<KernelEventData> {
+    let record = abi::PathChangeRecord::read(bytes)?;
+    let tail = Tail::after::<abi::PathChangeRecord>(bytes);
+    Some(KernelEventData::PathChange(PathChange {
+        syscall: record.header.syscall.into(),
+        result: record.header.result,
+        now: record.now.map(|path| tail.text(path)),
+        then: record.then.map(|path| tail.text(path)),
+    }))
+}
+
+fn cgroup(bytes: &[u8]) -> Option<KernelEventData> {
+    let record = abi::CgroupRecord::read(bytes)?;
+    let path = Tail::after::<abi::CgroupRecord>(bytes).path(record.path);
+    Some(KernelEventData::Cgroup(CgroupChange {
+        id: record.id,
+        path,
+        created: record.made != 0,
+    }))
+}
+
+fn dns(bytes: &[u8]) -> Option<KernelEventData> {
+    let record = abi::DnsRecord::read(bytes)?;
+    let tail = Tail::after::<abi::DnsRecord>(bytes);
+    Some(KernelEventData::Dns(Dns {
+        data: tail.bytes(record.message).to_vec(),
+        server: IpAddr::from(record.server).to_canonical(),
+        is_answer: record.flags & abi::DNS_ANSWER != 0,
+        is_over_tcp: record.flags & abi::DNS_OVER_TCP != 0,
+        net_namespace: record.net_namespace,
+    }))
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    const KINDS: std::ops::RangeInclusive<u16> = 0..=12;
+
+    proptest! {
+        #[test]
+        fn random_bytes_are_decoded_or_rejected(bytes in prop::collection::vec(any::<u8>(), 0..2048)) {
+            let decoded = kernel_event(&bytes);
+            if bytes.len() < size_of::<abi::RecordHeader>() {
+                prop_assert_eq!(decoded.unwrap_err(), Malformed::Short(bytes.len()));
+            }
+        }
+
+        #[test]
+        fn complete_records_of_known_types_are_decoded(
+            kind in KINDS,
+            class in 0u8..3,
+            mut bytes in prop::collection::vec(any::<u8>(), size_of::<abi::ExecRecord>()..4096),
+        ) {
+            bytes[48..50].copy_from_slice(&kind.to_ne_bytes());
+            bytes[54] = class;
+            prop_assert_eq!(kernel_event(&bytes).is_ok(), (1..=11).contains(&kind));
+        }
+
+        #[test]
+        fn truncated_records_do_not_panic(kind in 1u16..12, length in 0usize..300) {
+            let mut bytes = vec![0xffu8; 300];
+            bytes[48..50].copy_from_slice(&kind.to_ne_bytes());
+            bytes[54] = abi::CLASS_BULK;
+            bytes.truncate(length);
+            let decoded = kernel_event(&bytes);
+            prop_assert!(decoded.is_ok() || matches!(decoded, Err(Malformed::Short(_))));
+        }
+    }
+}

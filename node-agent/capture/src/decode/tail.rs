@@ -1,0 +1,315 @@
+//! The variable part of a record: texts, paths, and kernel objects that refer to them.
+
+use tiercel_ebpf::abi::{self, Span};
+
+use super::address::{endpoint, socket_address, v4, v6};
+use super::text::{empty, lossy, until_zero};
+use crate::kernel_event::{
+    Address, FileObject, InheritedDescriptor, OpenDescriptors, SocketObject, TaskIdentity, Text,
+    UserPath,
+};
+
+/// Prefix of a path whose first components are missing. It keeps rules from mistaking the rest for
+/// a complete path; otherwise a process in a very deep directory could choose how its paths look.
+const TRUNCATED: &[u8] = b"<cut>";
+
+pub(super) fn is_cut(span: Span) -> bool {
+    span.length & abi::SPAN_CUT != 0
+}
+
+/// The bytes after the fixed part of a record. A span outside of them is treated as empty.
+pub(super) struct Tail<'a>(&'a [u8]);
+
+impl<'a> Tail<'a> {
+    /// Returns the tail of `bytes`, which begin with a fixed part of type `Record`.
+    pub(super) fn after<Record>(bytes: &'a [u8]) -> Self {
+        Self(bytes.get(size_of::<Record>()..).unwrap_or_default())
+    }
+
+    pub(super) fn bytes(&self, span: Span) -> &'a [u8] {
+        let start = usize::from(span.offset);
+        let length = usize::from(span.length & !abi::SPAN_CUT);
+        self.0.get(start..start + length).unwrap_or_default()
+    }
+
+    pub(super) fn text(&self, span: Span) -> Text {
+        lossy(self.bytes(span))
+    }
+
+    /// Splits zero-terminated strings; the last one of a truncated span may be incomplete.
+    pub(super) fn strings(&self, span: Span) -> Vec<Text> {
+        let bytes = self.bytes(span);
+        if bytes.is_empty() {
+            return Vec::new();
+        }
+        bytes
+            .strip_suffix(b"\0")
+            .unwrap_or(bytes)
+            .split(|byte| *byte == 0)
+            .map(lossy)
+            .collect()
+    }
+
+    /// Builds an absolute path from components that were written from the leaf to the root.
+    pub(super) fn path(&self, span: Span) -> Text {
+        let bytes = self.bytes(span);
+        let names = bytes.strip_suffix(b"\0").unwrap_or(bytes);
+        if names.is_empty() {
+            return "/".into();
+        }
+
+        let mut path = Vec::with_capacity(names.len() + TRUNCATED.len() + 1);
+        if is_cut(span) {
+            path.extend_from_slice(TRUNCATED);
+        }
+        for name in names.rsplit(|byte| *byte == 0) {
+            path.push(b'/');
+            path.extend_from_slice(name);
+        }
+        lossy(&path)
+    }
+
+    /// Decodes a file of the record, with its path. Returns `None` if the record has no such file.
+    pub(super) fn file(&self, file: &abi::FileObject) -> Option<FileObject> {
+        if file.flags & abi::FILE_PRESENT == 0 {
+            return None;
+        }
+
+        // Files without a path are named as in `/proc/PID/fd`. A pipe or a socket gets a name such
+        // as `pipe:[4711]`. A rootless file, such as a memfd, is in no directory tree.
+        let rootless = file.flags & abi::FILE_ROOTLESS != 0;
+        let path = match pseudo_prefix(file.filesystem_magic) {
+            Some(prefix) => format!("{prefix}:[{}]", file.inode).into(),
+            None if rootless => self.rootless_name(file),
+            None => self.path(file.path),
+        };
+
+        Some(FileObject {
+            path,
+            deleted: file.flags & abi::FILE_DELETED != 0,
+            truncated: is_cut(file.path),
+            device: file.device,
+            inode: file.inode,
+            links: file.links,
+            mode: file.mode,
+            filesystem_magic: file.filesystem_magic,
+            upper_layer: file.flags & abi::FILE_UPPER_LAYER != 0,
+            lower_layer: file.flags & abi::FILE_LOWER_LAYER != 0,
+            // For a file of an overlay, this identifies the real file in its layer.
+            in_layer: abi::FileIdentity::read(self.bytes(file.layer))
+                .map(|file| (file.device, file.inode)),
+        })
+    }
+
+    /// Returns the name of a file outside a directory tree, as in `/proc/PID/fd`.
+    fn rootless_name(&self, file: &abi::FileObject) -> Text {
+        let name = until_zero(self.bytes(file.path));
+        let prefix = if file.filesystem_magic == ANON_INODE_MAGIC {
+            "anon_inode:"
+        } else {
+            ""
+        };
+        format!("{prefix}{}", String::from_utf8_lossy(name)).into()
+    }
+
+    /// Decodes the standard streams of a process; `None` if the record does not contain them.
+    pub(super) fn descriptors(
+        &self,
+        descriptors: &abi::Descriptors,
+    ) -> Option<Box<OpenDescriptors>> {
+        let streams = descriptors.streams.map(|span| self.bytes(span));
+        if streams[0].is_empty() {
+            return None;
+        }
+
+        Some(Box::new(OpenDescriptors {
+            files: streams.map(|bytes| self.file(&stream_as_file(bytes)?)),
+            sockets: streams.map(|bytes| self.socket(&abi::SocketObject::read(bytes)?)),
+            count: descriptors.count,
+        }))
+    }
+
+    pub(super) fn inherited(&self, span: abi::Span) -> Vec<InheritedDescriptor> {
+        self.bytes(span)
+            .chunks(size_of::<abi::InheritedDescriptor>())
+            .filter_map(inherited_descriptor)
+            .collect()
+    }
+
+    pub(super) fn given(&self, path: &abi::GivenPath) -> UserPath {
+        let has_directory = path.flags & abi::GIVEN_RELATIVE != 0 && !is_cut(path.directory);
+        UserPath {
+            directory_fd: path.directory_fd,
+            directory: if has_directory {
+                self.path(path.directory)
+            } else {
+                empty()
+            },
+            given: self.text(path.given),
+        }
+    }
+
+    pub(super) fn task(&self, task: &abi::TaskIdentity) -> TaskIdentity {
+        TaskIdentity {
+            parent_pid: task.parent_pid,
+            parent_started_boot_ns: task.parent_started_boot_ns,
+            virtual_pid: task.virtual_pid,
+            virtual_tid: task.virtual_tid,
+            session_id: task.session_id,
+            group_id: task.group_id,
+            virtual_group_id: task.virtual_group_id,
+            tty: task.tty,
+            login_uid: task.login_uid,
+            uid: task.uid,
+            gid: task.gid,
+            capabilities: [task.cap_permitted, task.cap_effective, task.cap_inheritable],
+            namespaces: [
+                task.pid_namespace,
+                task.mount_namespace,
+                task.net_namespace,
+                task.user_namespace,
+            ],
+            pid_namespace_started_boot_ns: task.pid_namespace_started_boot_ns,
+            cgroup: self.path(task.cgroup),
+            name: lossy(until_zero(&task.name)),
+        }
+    }
+
+    /// Decodes a socket of the record, with its endpoints. Returns `None` if the record has none.
+    pub(super) fn socket(&self, socket: &abi::SocketObject) -> Option<SocketObject> {
+        if socket.present == 0 {
+            return None;
+        }
+
+        let (local, remote) = match i32::from(socket.family) {
+            libc::AF_INET => (
+                endpoint(v4(socket.local_address), socket.local_port),
+                endpoint(v4(socket.remote_address), socket.remote_port),
+            ),
+            libc::AF_INET6 => (
+                endpoint(v6(socket.local_address), socket.local_port),
+                endpoint(v6(socket.remote_address), socket.remote_port),
+            ),
+            libc::AF_UNIX => (
+                Some(self.unix(socket.unix_local)),
+                // `unix_peer` is the kernel address of the peer, or 0 if there is none.
+                (socket.unix_peer != 0).then(|| self.unix(socket.unix_remote)),
+            ),
+            _ => (None, None),
+        };
+
+        Some(SocketObject {
+            family: socket.family,
+            kind: socket.kind,
+            protocol: socket.protocol,
+            state: if socket.protocol == IPPROTO_TCP {
+                socket.state
+            } else {
+                0
+            },
+            local,
+            remote,
+            inode: socket.inode,
+            unix_pointers: [socket.unix_self, socket.unix_peer],
+        })
+    }
+
+    fn unix(&self, span: Span) -> Address {
+        socket_address(self.bytes(span)).unwrap_or(Address::Unix(empty()))
+    }
+}
+
+/// Reads a standard stream as a file. Returns `None` for a socket, which has a different length.
+fn stream_as_file(bytes: &[u8]) -> Option<abi::FileObject> {
+    abi::FileObject::read(bytes).filter(|file| size_of_val(file) == bytes.len())
+}
+
+fn inherited_descriptor(bytes: &[u8]) -> Option<InheritedDescriptor> {
+    let descriptor = abi::InheritedDescriptor::read(bytes)?;
+    Some(InheritedDescriptor {
+        number: descriptor.number,
+        mode: descriptor.mode,
+        family: descriptor.family,
+        name: lossy(until_zero(&descriptor.name)),
+    })
+}
+
+const IPPROTO_TCP: u16 = 6;
+/// `ANON_INODE_FS_MAGIC` of `linux/magic.h`.
+const ANON_INODE_MAGIC: u32 = 0x0904_1934;
+
+/// Returns the prefix for file systems whose files have no names (`linux/magic.h`); such files are
+/// named by inode number.
+fn pseudo_prefix(filesystem_magic: u32) -> Option<&'static str> {
+    match filesystem_magic {
+        0x5049_5045 => Some("pipe"),
+        0x534f_434b => Some("socket"),
+        0x6e73_6673 => Some("ns"),
+        0x5049_4446 => Some("pidfd"),
+        _ => None,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn path_components_are_reversed() {
+        let tail = Tail(b"shadow\0etc\0");
+        assert_eq!(
+            &*tail.path(Span {
+                offset: 0,
+                length: 11
+            }),
+            "/etc/shadow"
+        );
+        assert_eq!(
+            &*tail.path(Span {
+                offset: 0,
+                length: 0
+            }),
+            "/"
+        );
+        assert_eq!(
+            &*tail.path(Span {
+                offset: 9,
+                length: 11
+            }),
+            "/",
+            "a span outside of the tail is empty"
+        );
+    }
+
+    #[test]
+    fn truncated_path_has_a_prefix() {
+        let tail = Tail(b"prog\0bin\0usr\0");
+        assert_eq!(
+            &*tail.path(Span {
+                offset: 0,
+                length: 13
+            }),
+            "/usr/bin/prog"
+        );
+        assert_eq!(
+            &*tail.path(Span {
+                offset: 0,
+                length: 13 | abi::SPAN_CUT
+            }),
+            "<cut>/usr/bin/prog"
+        );
+    }
+
+    #[test]
+    fn empty_arguments_are_kept() {
+        let tail = Tail(b"sh\0\0-c\0");
+        let texts = tail.strings(Span {
+            offset: 0,
+            length: 7,
+        });
+        assert_eq!(
+            texts.iter().map(|text| &**text).collect::<Vec<_>>(),
+            ["sh", "", "-c"]
+        );
+    }
+}

@@ -1,0 +1,64 @@
+//! Attaches the programs of `isolation.bpf.c` to cgroups, for the responder.
+
+use std::fs::File;
+use std::net::IpAddr;
+use std::os::fd::OwnedFd;
+
+use anyhow::Context as _;
+use aya::Ebpf;
+use aya::maps::lpm_trie::{Key, LpmTrie};
+use aya::programs::CgroupSkb;
+use aya_obj::generated::bpf_attach_type;
+
+use super::cgroup_link::create_link;
+use super::loader::find;
+
+const PROGRAMS: [(&str, bpf_attach_type); 2] = [
+    ("isolate_egress", bpf_attach_type::BPF_CGROUP_INET_EGRESS),
+    ("isolate_ingress", bpf_attach_type::BPF_CGROUP_INET_INGRESS),
+];
+
+/// The bits that precede an IPv4 address that is mapped into IPv6.
+const MAPPING_BITS: u32 = 96;
+
+/// An isolation lasts while these descriptors are open, so it cannot outlive the responder.
+pub type Links = Vec<OwnedFd>;
+
+/// The loaded programs.
+#[derive(Debug)]
+pub struct Isolation(Ebpf);
+
+impl Isolation {
+    pub fn load(allowed_networks: &[(IpAddr, u8)]) -> anyhow::Result<Self> {
+        let mut object = Ebpf::load(tiercel_ebpf::ISOLATION.portable())?;
+
+        let map = object
+            .map_mut("allowed_networks")
+            .context("the map is missing")?;
+        let mut allowed = LpmTrie::<_, [u8; 16], u8>::try_from(map)?;
+        for (address, prefix_bits) in allowed_networks {
+            let prefix_bits = u32::from(*prefix_bits);
+            let key = match address {
+                IpAddr::V4(it) => {
+                    Key::new(MAPPING_BITS + prefix_bits, it.to_ipv6_mapped().octets())
+                }
+                IpAddr::V6(it) => Key::new(prefix_bits, it.octets()),
+            };
+            allowed.insert(&key, 1, 0)?;
+        }
+
+        for (name, _) in PROGRAMS {
+            find::<CgroupSkb>(&mut object, name)?.load()?;
+        }
+        Ok(Self(object))
+    }
+
+    pub fn attach(&mut self, cgroup: &File) -> anyhow::Result<Links> {
+        let mut links = Vec::new();
+        for (name, attach_type) in PROGRAMS {
+            let program = find::<CgroupSkb>(&mut self.0, name)?;
+            links.push(create_link(program.fd()?, cgroup, attach_type)?);
+        }
+        Ok(links)
+    }
+}

@@ -1,0 +1,80 @@
+//! Lists all running processes by a BPF iterator.
+
+use std::io::Read as _;
+
+use aya::programs::links::LinkError;
+use aya::programs::{Iter, ProgramError};
+use aya::{Btf, Ebpf, EbpfError, EbpfLoader};
+use tiercel_agent_host::host_files::nested_pid_namespace;
+use tiercel_ebpf::abi::RunningProcess;
+
+use super::loader::{Loader, Reads, find};
+
+/// Name of the program in the object file.
+const PROGRAM: &str = "process_iter";
+
+/// The BPF iterator failed.
+#[derive(Debug, thiserror::Error)]
+pub enum ProcessIterError {
+    /// The kernel or aya rejected the object file.
+    #[error("failed to load the BPF process iterator")]
+    Load(#[from] EbpfError),
+    /// The kernel rejected the program.
+    #[error("failed to attach the BPF process iterator")]
+    Attach(#[from] ProgramError),
+    /// The iterator could not be opened.
+    #[error("failed to open the BPF process iterator")]
+    Open(#[from] LinkError),
+    /// The iterator returned an error.
+    #[error("failed to read the BPF process iterator")]
+    Read(#[from] std::io::Error),
+}
+
+/// Lists all processes in a twentieth of the time that a scan of /proc takes. As with /proc, a
+/// process that runs during the whole read is always included.
+#[derive(Debug)]
+pub struct ProcessIter {
+    object: Ebpf,
+}
+
+impl ProcessIter {
+    /// Loads the program.
+    ///
+    /// # Errors
+    /// If the kernel does not support it; use /proc instead.
+    pub(super) fn load(loader: &mut Loader<'_>) -> Result<Self, ProcessIterError> {
+        let mut object = loader.load(tiercel_ebpf::PROCESS_ITER)?;
+        find::<Iter>(&mut object, PROGRAM)?.load("task", loader.btf)?;
+        Ok(Self { object })
+    }
+
+    /// Loads the iterator without the programs of the capture. The responder needs this, because it
+    /// lists processes but captures no events.
+    pub fn load_alone() -> Result<Self, ProcessIterError> {
+        let btf = Btf::from_sys_fs().map_err(EbpfError::from)?;
+        let namespace = nested_pid_namespace().unwrap_or(0);
+
+        let mut aya = EbpfLoader::new();
+        aya.override_global("config_node_pid_namespace", &namespace, true);
+        Self::load(&mut Loader::new(aya, &btf, Reads::Portable))
+    }
+
+    /// Returns the processes that currently run, without kernel threads and zombies.
+    ///
+    /// # Errors
+    /// If the iterator returns an error.
+    pub fn processes(&mut self) -> Result<Vec<RunningProcess>, ProcessIterError> {
+        let program = find::<Iter>(&mut self.object, PROGRAM)?;
+        let link = program.attach()?;
+        let mut records = Vec::new();
+        program
+            .take_link(link)?
+            .into_file()?
+            .read_to_end(&mut records)?;
+
+        Ok(records
+            .chunks_exact(size_of::<RunningProcess>())
+            .filter_map(RunningProcess::read)
+            .collect())
+    }
+}

@@ -1,0 +1,620 @@
+//! Containers on this node, by the cgroup paths of their processes.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+use rustc_hash::{FxHashMap, FxHashSet};
+use tiercel_agent_capture::kernel_event::CgroupChange;
+use tiercel_agent_host::host_files::{MOUNT_NAMESPACE, PID_NAMESPACE};
+use tiercel_alert::Text;
+use tiercel_detection::event::Container;
+use tiercel_detection::event::cgroup::{self, Membership};
+
+use crate::accounts::AccountScope;
+use crate::containers::describe::{self, ContainerUpdate, RuntimeContainer};
+use crate::host::Host;
+
+/// Limit of cgroup paths; above it, the least recently used half is evicted.
+const CGROUPS_MAX: usize = 16_384;
+
+/// How long the container of a cgroup is cached if the cgroup has a plain name instead of a
+/// container ID. Names can be reused, so the runtime's state file is then read again.
+const CONFIRMED_NS: u64 = 10_000_000_000;
+
+/// Interval at which metadata is fetched while requests are pending.
+const POLL_NS: u64 = 2_000_000;
+
+/// Time for which a removed container is kept; longer than events may wait for its metadata.
+const REMOVED_KEPT_NS: u64 = 30_000_000_000;
+
+/// Interval at which missing metadata is requested again, and at which each runtime is checked.
+const REPEAT_SECONDS: u64 = 10;
+
+/// The container of a cgroup path.
+#[derive(Debug, Clone)]
+struct Cgroup {
+    /// Full container ID; `None` for the host.
+    container_id: Option<Text>,
+    /// Time after which a runtime must confirm the container again; `None` if the path is
+    /// sufficient.
+    valid_until_ns: Option<u64>,
+    used_ns: u64,
+    /// Whether runc was seen to start a container in this cgroup, which has a plain name.
+    is_started_by_runc: bool,
+}
+
+/// Metadata of a container that is still to be received.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Pending {
+    Nothing,
+    /// All metadata. Events of the container wait for it.
+    Metadata,
+    /// Metadata that was not available at first. Events do not wait for it.
+    Remainder,
+}
+
+#[derive(Debug)]
+struct KnownContainer {
+    container: Arc<Container>,
+    /// The container as described by a state file, if it has a plain name.
+    from_state: Option<Arc<Container>>,
+    pending: Pending,
+    /// Whether the container's cgroup was removed. A later cgroup with the same name belongs to
+    /// another or a restarted container.
+    is_removed: bool,
+    /// The value of [`Containers::seconds`] when the container was added.
+    added_at: u64,
+}
+
+/// Counters of containers.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub struct TableCounts {
+    /// Processes in the cgroup of a container that do not belong to it, because they have all
+    /// namespaces of the host.
+    pub spoofed: u64,
+    /// Processes that belong to a container although they have left its cgroup.
+    pub outside_cgroup: u64,
+    /// Cgroup paths evicted because the table was full.
+    pub evicted: u64,
+    /// Containers whose metadata was requested before their first process started.
+    pub prefetched: u64,
+}
+
+/// Attributes of a process that determine its container.
+pub(super) struct ProcessOrigin<'a> {
+    pub(super) cgroup: &'a Text,
+    pub(super) namespaces: [u32; 4],
+    /// The container of the parent process, or of the process itself before an exec.
+    pub(super) inherited: Option<&'a Arc<Container>>,
+    /// Whether a runtime must confirm a plain name again after [`CONFIRMED_NS`].
+    pub(super) confirm: bool,
+}
+
+/// Containers and their metadata.
+#[derive(Debug, Default)]
+pub(super) struct Containers {
+    host_namespaces: [u32; 4],
+    cgroups: FxHashMap<Text, Cgroup>,
+    /// The containers by their full ID.
+    containers: FxHashMap<Text, KnownContainer>,
+    /// Number of containers with pending metadata.
+    pending: usize,
+    polled_ns: u64,
+    /// The age of the table in seconds, counted by the calls of [`Containers::renew`].
+    seconds: u64,
+    /// IDs of removed containers and the time of their removal, in ascending order.
+    removed: VecDeque<(u64, Text)>,
+    counts: TableCounts,
+}
+
+impl Containers {
+    /// Creates an empty table, given the namespaces of the host.
+    pub(super) fn new(host_namespaces: [u32; 4]) -> Self {
+        Self {
+            host_namespaces,
+            ..Self::default()
+        }
+    }
+
+    /// Returns the number of containers.
+    pub(super) fn len(&self) -> usize {
+        self.containers.len()
+    }
+
+    /// Returns the counters.
+    pub(super) fn counts(&self) -> TableCounts {
+        self.counts
+    }
+
+    /// Updates the table when a cgroup is created or removed. The metadata of a new container is
+    /// requested immediately, so that it can arrive before the runtime starts the first process.
+    pub(super) fn track_cgroup(&mut self, change: &CgroupChange, now_ns: u64, host: &mut dyn Host) {
+        self.expire_removed(now_ns);
+
+        match cgroup::membership(&change.path) {
+            Membership::Host => {}
+            // A cgroup with a plain name cannot be looked up yet, because the runtime writes its
+            // state file later. Its cached container is forgotten, because names are reused.
+            Membership::Candidate(_) => self.remove_cgroup(&change.path, now_ns),
+            Membership::Container { engine, id }
+                if cgroup::is_container_root(&change.path, &id) =>
+            {
+                if change.created {
+                    self.prefetch(&change.path, engine, &id, now_ns, host);
+                } else {
+                    self.mark_removed(&id.into(), now_ns);
+                }
+            }
+            // Cgroups that the container creates for its own services.
+            Membership::Container { .. } if change.created => {}
+            Membership::Container { .. } => {
+                self.cgroups.remove(&change.path);
+            }
+        }
+    }
+
+    /// Adds the container of a new cgroup and requests its metadata, unless it is already known.
+    fn prefetch(
+        &mut self,
+        path: &Text,
+        engine: &'static str,
+        id: &str,
+        now_ns: u64,
+        host: &mut dyn Host,
+    ) {
+        // One container causes several calls: each hierarchy of cgroup v1 has a cgroup with its
+        // name, and podman creates a second cgroup within the first.
+        let known = self.containers.get(id);
+        if known.is_some_and(|known| !known.is_removed) {
+            return;
+        }
+
+        self.make_room();
+        self.remove_container(id);
+        self.removed.retain(|(_, removed)| **removed != *id);
+
+        self.counts.prefetched += 1;
+        let container = self.by_id(engine, id, host);
+        self.insert_cgroup(path, Some(&container), None, now_ns);
+    }
+
+    fn mark_removed(&mut self, id: &Text, now_ns: u64) {
+        if let Some(known) = self.containers.get_mut(id)
+            && !known.is_removed
+        {
+            known.is_removed = true;
+            self.removed.push_back((now_ns, id.clone()));
+        }
+    }
+
+    fn remove_cgroup(&mut self, path: &Text, now_ns: u64) {
+        if let Some(cgroup) = self.cgroups.remove(path)
+            && let Some(id) = cgroup.container_id
+        {
+            self.mark_removed(&id, now_ns);
+        }
+    }
+
+    /// Deletes containers that were removed longer ago than [`REMOVED_KEPT_NS`], with all their
+    /// cgroup paths.
+    fn expire_removed(&mut self, now_ns: u64) {
+        let is_expired =
+            |(removed_ns, _): &(u64, Text)| now_ns.saturating_sub(*removed_ns) > REMOVED_KEPT_NS;
+        if !self.removed.front().is_some_and(is_expired) {
+            return;
+        }
+
+        let mut expired = FxHashSet::default();
+        while let Some((_, id)) = self.removed.pop_front_if(|entry| is_expired(entry)) {
+            let known = self.containers.get(&id);
+            if known.is_some_and(|known| known.is_removed) {
+                self.remove_container(&id);
+                expired.insert(id);
+            }
+        }
+
+        self.cgroups.retain(|_, cgroup| {
+            cgroup
+                .container_id
+                .as_ref()
+                .is_none_or(|id| !expired.contains(id))
+        });
+    }
+
+    fn remove_container(&mut self, id: &str) {
+        if let Some(known) = self.containers.remove(id) {
+            self.pending -= usize::from(known.pending != Pending::Nothing);
+        }
+    }
+
+    /// Returns the container of a process.
+    ///
+    /// Root can move a process to any cgroup, so the cgroup path is not sufficient. A process with
+    /// the PID and mount namespaces of the host belongs to a container only if it was started from
+    /// that container. A process that was started from a container and has its own namespaces stays
+    /// in the container, whatever its cgroup is.
+    pub(super) fn of(
+        &mut self,
+        process: &ProcessOrigin<'_>,
+        now_ns: u64,
+        host: &mut dyn Host,
+    ) -> Option<Arc<Container>> {
+        // `inherited` is the container from which the process was started, if any.
+        let inherited = process.inherited;
+        match self.by_cgroup(process, now_ns, host) {
+            Some(container) if !self.has_host_namespaces(process.namespaces) => Some(container),
+            Some(container)
+                if inherited.is_some_and(|inherited| inherited.full_id == container.full_id) =>
+            {
+                Some(container)
+            }
+            // The process has the namespaces of the host and was only moved into the cgroup.
+            Some(_) => {
+                self.counts.spoofed += 1;
+                inherited.cloned()
+            }
+            // The process has left the cgroup of its container.
+            None if self.has_own_namespaces(process.namespaces) && inherited.is_some() => {
+                self.counts.outside_cgroup += 1;
+                inherited.cloned()
+            }
+            None => None,
+        }
+    }
+
+    /// Returns the container that the cgroup path of a process refers to, and caches the result.
+    fn by_cgroup(
+        &mut self,
+        process: &ProcessOrigin<'_>,
+        now_ns: u64,
+        host: &mut dyn Host,
+    ) -> Option<Arc<Container>> {
+        let path = process.cgroup;
+
+        // Only the entry of a cgroup with a plain name, such as `web`, expires, because such a name
+        // can be reused. An expired entry is still used unless `process.confirm` asks for a new
+        // confirmation by the runtime.
+        if let Some(cgroup) = self.cgroups.get_mut(path)
+            && (!process.confirm
+                || cgroup
+                    .valid_until_ns
+                    .is_none_or(|until_ns| now_ns < until_ns))
+        {
+            cgroup.used_ns = now_ns;
+            let id = cgroup.container_id.as_ref()?;
+            return self.containers.get(id).map(|known| known.container.clone());
+        }
+
+        // `insert_cgroup` takes the path, its container, and the time at which the entry expires.
+        self.make_room();
+        match cgroup::membership(path) {
+            Membership::Host => {
+                self.insert_cgroup(path, None, None, now_ns);
+                None
+            }
+            Membership::Container { engine, id } => {
+                let container = self.by_id(engine, &id, host);
+                self.insert_cgroup(path, Some(&container), None, now_ns);
+                Some(container)
+            }
+            // The path has a plain name, which only a runtime's state file can confirm.
+            Membership::Candidate(candidate) => {
+                // A process with the namespaces of the host is in no such container.
+                if !self.has_own_namespaces(process.namespaces) {
+                    return None;
+                }
+                let Some(state) = host.container(&candidate) else {
+                    return self.started_by_runc(path);
+                };
+                let from_state = describe::from_state(&state);
+                let container = self.by_state(from_state, host);
+                let valid_until_ns = now_ns.saturating_add(CONFIRMED_NS);
+                self.insert_cgroup(path, Some(&container), Some(valid_until_ns), now_ns);
+                Some(container)
+            }
+        }
+    }
+
+    /// Records that runc starts a process in a cgroup, and returns the full ID of the container.
+    /// This confirms a plain name even if the state file is deleted before the agent can read it.
+    pub(super) fn record_runc_start(
+        &mut self,
+        path: &Text,
+        now_ns: u64,
+        host: &mut dyn Host,
+    ) -> Option<Text> {
+        let name = match cgroup::membership(path) {
+            Membership::Host => return None,
+            Membership::Container { id, .. } => return Some(id.into()),
+            Membership::Candidate(candidate) => candidate.name,
+        };
+        if self.cgroups.contains_key(path) {
+            return Some(name);
+        }
+
+        self.make_room();
+        let state = RuntimeContainer {
+            id: name.clone(),
+            engine: "runc".into(),
+            ..RuntimeContainer::default()
+        };
+        self.by_state(describe::from_state(&state), host);
+
+        // The entry is inserted as already expired, so that the next lookup still tries the state
+        // file of the runtime, which has more metadata.
+        let cgroup = Cgroup {
+            container_id: Some(name.clone()),
+            valid_until_ns: Some(0),
+            used_ns: now_ns,
+            is_started_by_runc: true,
+        };
+        self.cgroups.insert(path.clone(), cgroup);
+        Some(name)
+    }
+
+    /// Returns the container that [`Self::record_runc_start`] has recorded for a cgroup.
+    fn started_by_runc(&self, path: &Text) -> Option<Arc<Container>> {
+        let cgroup = self
+            .cgroups
+            .get(path)
+            .filter(|cgroup| cgroup.is_started_by_runc)?;
+        let known = self.containers.get(cgroup.container_id.as_ref()?)?;
+        Some(known.container.clone())
+    }
+
+    /// Returns the PID, mount, network and user namespaces of the host.
+    pub(super) fn host_namespaces(&self) -> [u32; 4] {
+        self.host_namespaces
+    }
+
+    /// Returns the container that a state file describes. If it is new or has changed, further
+    /// metadata is requested from containerd.
+    fn by_state(&mut self, from_state: Arc<Container>, host: &mut dyn Host) -> Arc<Container> {
+        let id = from_state.full_id.clone();
+        if let Some(known) = self.containers.get(&id)
+            && known.from_state.as_ref() == Some(&from_state)
+        {
+            return known.container.clone();
+        }
+
+        self.remove_container(&id);
+        let is_requested =
+            &*from_state.engine == "containerd" && host.request_container(&id, &from_state.engine);
+        let known = self.new_container(from_state.clone(), Some(from_state.clone()), is_requested);
+        self.containers.insert(id, known);
+        from_state
+    }
+
+    /// Returns the container with this ID. If it is new, its metadata is requested from the
+    /// runtime.
+    fn by_id(&mut self, engine: &'static str, id: &str, host: &mut dyn Host) -> Arc<Container> {
+        if let Some(known) = self.containers.get(id) {
+            return known.container.clone();
+        }
+
+        let container = describe::from_id(engine, id);
+        let is_requested = host.request_container(&container.full_id, &container.engine);
+        let known = self.new_container(container.clone(), None, is_requested);
+        self.containers.insert(id.into(), known);
+        container
+    }
+
+    /// Creates the entry for a container, and counts it as pending if its metadata `is_requested`.
+    fn new_container(
+        &mut self,
+        container: Arc<Container>,
+        from_state: Option<Arc<Container>>,
+        is_requested: bool,
+    ) -> KnownContainer {
+        self.pending += usize::from(is_requested);
+        let pending = if is_requested {
+            Pending::Metadata
+        } else {
+            Pending::Nothing
+        };
+        KnownContainer {
+            container,
+            from_state,
+            pending,
+            is_removed: false,
+            added_at: self.seconds,
+        }
+    }
+
+    /// Fetches metadata at most once per [`POLL_NS`]; returns the updated containers.
+    pub(super) fn refresh(&mut self, now_ns: u64, host: &mut dyn Host) -> Vec<Arc<Container>> {
+        if self.pending == 0 || now_ns.saturating_sub(self.polled_ns) < POLL_NS {
+            return Vec::new();
+        }
+        self.polled_ns = now_ns;
+        self.take_updates(host)
+    }
+
+    /// Fetches metadata; returns the updated containers.
+    pub(super) fn take_updates(&mut self, host: &mut dyn Host) -> Vec<Arc<Container>> {
+        if self.pending == 0 {
+            return Vec::new();
+        }
+        host.container_updates()
+            .into_iter()
+            .filter_map(|update| self.update(&update, host))
+            .collect()
+    }
+
+    /// Applies received metadata and changes of pods, and repeats the requests that are due.
+    /// Returns the updated containers. Must be called once per second.
+    pub(super) fn renew(&mut self, host: &mut dyn Host) -> Vec<Arc<Container>> {
+        self.seconds += 1;
+        let updates = host.container_updates();
+        let mut updated: Vec<_> = updates
+            .iter()
+            .filter_map(|update| self.update(update, host))
+            .collect();
+
+        // Missing metadata is requested again for each container. A container with metadata is
+        // requested only as a health check, and one such request for each runtime is enough.
+        let mut checked_engines = FxHashSet::default();
+        let running = self
+            .containers
+            .values_mut()
+            .filter(|known| !known.is_removed);
+        for known in running {
+            let Container {
+                full_id,
+                engine,
+                image_repository,
+                ..
+            } = &*known.container;
+            let has_metadata = image_repository.is_some();
+            let is_due = if has_metadata {
+                // The check asks about a running container, because any other request would start
+                // a Docker daemon that was stopped.
+                self.seconds.is_multiple_of(REPEAT_SECONDS)
+                    && checked_engines.insert(engine.clone())
+            } else {
+                (self.seconds - known.added_at).is_multiple_of(REPEAT_SECONDS)
+            };
+
+            // `Pending::Remainder` means that an answer is outstanding, but events do not wait for
+            // it. `self.pending` counts the containers with any outstanding answer.
+            if is_due
+                && known.pending != Pending::Remainder
+                && host.repeat_request(full_id, engine, has_metadata)
+            {
+                self.pending += usize::from(known.pending == Pending::Nothing);
+                known.pending = Pending::Remainder;
+            }
+
+            if let Some(container) = with_current_pod(&known.container, host) {
+                known.container = container.clone();
+                updated.push(container);
+            }
+        }
+        updated
+    }
+
+    /// Applies the answer of a runtime. Returns the container if its metadata has changed.
+    fn update(&mut self, update: &ContainerUpdate, host: &dyn Host) -> Option<Arc<Container>> {
+        let known = self.containers.get_mut(&update.id)?;
+        if known.pending != Pending::Nothing {
+            known.pending = if update.is_partial {
+                Pending::Remainder
+            } else {
+                Pending::Nothing
+            };
+            self.pending -= usize::from(!update.is_partial);
+        }
+
+        let container = describe::from_details(&update.id, update.details.as_deref()?);
+        let container = with_current_pod(&container, host).unwrap_or(container);
+        let previous = std::mem::replace(&mut known.container, container.clone());
+        (previous != container).then_some(container)
+    }
+
+    /// Returns whether events of the container with this full ID must wait for its metadata.
+    pub(super) fn awaits_metadata(&self, id: &str) -> bool {
+        self.pending > 0
+            && self
+                .containers
+                .get(id)
+                .is_some_and(|known| known.pending == Pending::Metadata)
+    }
+
+    /// Returns the container with its latest metadata.
+    pub(super) fn current(&self, container: &Container) -> Option<Arc<Container>> {
+        self.containers
+            .get(&container.full_id)
+            .map(|known| known.container.clone())
+    }
+
+    /// Returns whose users and groups apply to a process. `through_pid` is a process in the
+    /// container's root directory.
+    pub(super) fn account_scope(
+        &self,
+        container: Option<&Arc<Container>>,
+        mount_namespace: u32,
+        through_pid: Option<u32>,
+    ) -> AccountScope {
+        match container {
+            Some(container) if mount_namespace != self.host_namespaces[MOUNT_NAMESPACE] => {
+                AccountScope::Container {
+                    id: container.full_id.clone(),
+                    through_pid,
+                }
+            }
+            _ => AccountScope::Host,
+        }
+    }
+
+    /// Returns whether a process is known to have another PID or mount namespace than the host.
+    fn has_own_namespaces(&self, namespaces: [u32; 4]) -> bool {
+        namespaces[PID_NAMESPACE] != 0 && !self.has_host_namespaces(namespaces)
+    }
+
+    /// Returns whether a process is known to have the PID and mount namespaces of the host.
+    pub(super) fn has_host_namespaces(&self, namespaces: [u32; 4]) -> bool {
+        namespaces[PID_NAMESPACE] != 0
+            && namespaces[PID_NAMESPACE] == self.host_namespaces[PID_NAMESPACE]
+            && namespaces[MOUNT_NAMESPACE] == self.host_namespaces[MOUNT_NAMESPACE]
+    }
+
+    fn insert_cgroup(
+        &mut self,
+        path: &Text,
+        container: Option<&Arc<Container>>,
+        valid_until_ns: Option<u64>,
+        now_ns: u64,
+    ) {
+        let container_id = container.map(|container| container.full_id.clone());
+        self.cgroups.insert(
+            path.clone(),
+            Cgroup {
+                container_id,
+                valid_until_ns,
+                used_ns: now_ns,
+                is_started_by_runc: false,
+            },
+        );
+    }
+
+    /// Evicts the least recently used half of a full table, and the containers without a remaining
+    /// cgroup path.
+    fn make_room(&mut self) {
+        if self.cgroups.len() < CGROUPS_MAX {
+            return;
+        }
+
+        let mut used: Vec<u64> = self.cgroups.values().map(|cgroup| cgroup.used_ns).collect();
+        let middle = used.len() / 2;
+        let (_, median_ns, _) = used.select_nth_unstable(middle);
+        let before = self.cgroups.len();
+        self.cgroups.retain(|_, cgroup| cgroup.used_ns > *median_ns);
+        self.counts.evicted += (before - self.cgroups.len()) as u64;
+
+        let remaining: FxHashSet<Text> = self
+            .cgroups
+            .values()
+            .filter_map(|cgroup| cgroup.container_id.clone())
+            .collect();
+        self.containers.retain(|id, _| remaining.contains(id));
+        self.removed.retain(|(_, id)| remaining.contains(id));
+        self.pending = self
+            .containers
+            .values()
+            .filter(|known| known.pending != Pending::Nothing)
+            .count();
+    }
+}
+
+/// Returns the container with the current objects of its pod, if they have changed.
+fn with_current_pod(container: &Container, host: &dyn Host) -> Option<Arc<Container>> {
+    let pod_objects = host.pod_objects(container.pod_uid.as_ref()?)?;
+    if pod_objects == container.pod_objects {
+        return None;
+    }
+
+    Some(Arc::new(Container {
+        pod_objects,
+        ..container.clone()
+    }))
+}

@@ -1,0 +1,17 @@
+//! Metadata of containers and pods, from the runtimes and from the Kubernetes API.
+
+pub(crate) mod describe;
+mod image;
+mod kubernetes;
+mod lookup;
+mod sockets;
+mod specification;
+mod state_files;
+
+pub use tiercel_detection::event::cgroup::{ContainerCandidate, container_id_in_path};
+
+pub use describe::{ContainerDetails, ContainerMount, ContainerUpdate, RuntimeContainer};
+pub use kubernetes::{ApiServer, node_labels};
+pub use lookup::{LookupCounts, Lookups, Runtime, runtimes};
+pub use sockets::{ContainerOptions, Engine, RuntimeSockets, Socket};
+pub(crate) use state_files::find;

@@ -1,0 +1,209 @@
+//! Reads the state files of runc and containerd, for containers with plain names.
+
+use std::fs::File;
+use std::io::Read;
+use std::path::Path;
+
+use serde::Deserialize;
+use serde::de::DeserializeOwned;
+use tiercel_agent_host::host_files::host_path;
+
+use super::describe::sorted_labels;
+use super::specification::{Specification, is_privileged};
+use super::{ContainerCandidate, RuntimeContainer};
+
+const RUNC_STATES: &str = "/run/runc";
+
+/// The states of the runc that containerd starts, by namespace.
+const CONTAINERD_RUNC_STATES: &str = "/run/containerd/runc";
+
+/// Bundles of containerd, by namespace.
+const CONTAINERD_BUNDLES: &str = "/run/containerd/io.containerd.runtime.v2.task";
+
+/// Larger files are not read. Typical state files have 20 KiB.
+const STATE_BYTES_MAX: u64 = 4 << 20;
+
+/// Looks up a candidate in the state files of containerd and runc.
+pub(crate) fn find(candidate: &ContainerCandidate) -> Option<RuntimeContainer> {
+    containerd(&host_path(Path::new(CONTAINERD_BUNDLES)), candidate)
+        .or_else(|| runc(&host_path(Path::new(RUNC_STATES)), candidate))
+        .or_else(|| runc_in_any_namespace(&host_path(Path::new(CONTAINERD_RUNC_STATES)), candidate))
+}
+
+/// Finds a container of containerd whose cgroup is not named after its namespace, such as
+/// `/podruntime/kubelet` on Talos.
+fn runc_in_any_namespace(
+    states: &Path,
+    candidate: &ContainerCandidate,
+) -> Option<RuntimeContainer> {
+    std::fs::read_dir(states)
+        .ok()?
+        .flatten()
+        .find_map(|namespace| runc(&namespace.path(), candidate))
+}
+
+/// Reads the state file of runc for a cgroup that may be a container. Returns `None` unless the
+/// file lists that cgroup among those that runc has created.
+fn runc(states: &Path, candidate: &ContainerCandidate) -> Option<RuntimeContainer> {
+    let state: RuncState = read(&states.join(&*candidate.name).join("state.json"))?;
+    let is_created_by_runc = state
+        .cgroup_paths
+        .values()
+        .any(|path| path.ends_with(&*candidate.cgroup));
+    if !is_created_by_runc {
+        return None;
+    }
+
+    let config = state.config;
+    let capabilities = config.capabilities.unwrap_or_default();
+    let privileged = is_privileged(
+        capabilities.bounding.as_ref(),
+        config.mask_paths.as_ref(),
+        config.readonly_paths.as_ref(),
+    );
+    let labels = config
+        .labels
+        .iter()
+        .flatten()
+        .filter_map(|label| label.split_once('='))
+        .map(|(key, value)| (key.to_owned(), value.to_owned()));
+
+    Some(RuntimeContainer {
+        id: state.id.into(),
+        engine: "runc".into(),
+        privileged: Some(privileged),
+        labels: sorted_labels(labels.collect()),
+    })
+}
+
+/// Reads a candidate from its bundle in containerd.
+fn containerd(bundles: &Path, candidate: &ContainerCandidate) -> Option<RuntimeContainer> {
+    let namespace = candidate.namespace.as_ref()?;
+    let directory = bundles.join(&**namespace).join(&*candidate.name);
+    let bundle: Specification = read(&directory.join("config.json"))?;
+    Some(RuntimeContainer {
+        id: candidate.name.clone(),
+        engine: "containerd".into(),
+        privileged: Some(bundle.is_privileged()),
+        labels: sorted_labels(bundle.annotations),
+    })
+}
+
+/// Reads a JSON file; `None` if it is missing or invalid.
+pub(super) fn read<T: DeserializeOwned>(path: &Path) -> Option<T> {
+    let mut text = String::new();
+    File::open(path)
+        .ok()?
+        .take(STATE_BYTES_MAX)
+        .read_to_string(&mut text)
+        .ok()?;
+    serde_json::from_str(&text)
+        .inspect_err(|error| tracing::debug!(%error, ?path, "failed to parse container state file"))
+        .ok()
+}
+
+type StringMap = std::collections::BTreeMap<String, String>;
+
+#[derive(Deserialize)]
+struct RuncState {
+    id: String,
+    config: RuncConfig,
+    #[serde(default)]
+    cgroup_paths: StringMap,
+}
+
+#[derive(Deserialize)]
+struct RuncConfig {
+    capabilities: Option<RuncCapabilities>,
+    mask_paths: Option<Vec<String>>,
+    readonly_paths: Option<Vec<String>>,
+    labels: Option<Vec<String>>,
+}
+
+#[derive(Deserialize, Default)]
+#[serde(rename_all = "PascalCase")]
+struct RuncCapabilities {
+    bounding: Option<Vec<String>>,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn candidate(cgroup: &str) -> ContainerCandidate {
+        ContainerCandidate {
+            cgroup: cgroup.into(),
+            name: "web".into(),
+            namespace: Some("default".into()),
+        }
+    }
+
+    fn write(directory: &Path, file: &str, text: &str) {
+        std::fs::create_dir_all(directory).unwrap();
+        std::fs::write(directory.join(file), text).unwrap();
+    }
+
+    #[test]
+    fn runc_confirms_only_its_own_cgroups() {
+        let states = tempfile::tempdir().unwrap();
+        let text = r#"{"id": "web", "init_process_pid": 7,
+            "cgroup_paths": {"": "/sys/fs/cgroup/unified/web", "memory": "/sys/fs/cgroup/memory/process_api/web"},
+            "config": {"capabilities": {"Bounding": ["CAP_KILL"], "Ambient": null},
+                       "mask_paths": ["/proc/kcore"], "readonly_paths": null,
+                       "labels": ["bundle=/b", "a.b=c=d"]}}"#;
+        write(&states.path().join("web"), "state.json", text);
+        let found = runc(states.path(), &candidate("/web")).unwrap();
+        assert_eq!(&*found.id, "web");
+        assert_eq!(found.privileged, Some(false));
+        assert_eq!(
+            found.labels,
+            [("a.b".into(), "c=d".into()), ("bundle".into(), "/b".into())]
+        );
+        assert!(runc(states.path(), &candidate("/process_api/web")).is_some());
+        assert_eq!(runc(states.path(), &candidate("/system/web")), None);
+    }
+
+    #[test]
+    fn cgroup_need_not_be_named_after_the_namespace() {
+        let states = tempfile::tempdir().unwrap();
+        let text =
+            r#"{"id": "web", "config": {}, "cgroup_paths": {"": "/sys/fs/cgroup/podruntime/web"}}"#;
+        write(&states.path().join("system/web"), "state.json", text);
+
+        let found = runc_in_any_namespace(states.path(), &candidate("/podruntime/web"));
+        assert_eq!(&*found.unwrap().id, "web");
+        assert_eq!(
+            runc_in_any_namespace(states.path(), &candidate("/other/web")),
+            None
+        );
+    }
+
+    #[test]
+    fn containerd_confirms_containers_with_a_bundle() {
+        let bundles = tempfile::tempdir().unwrap();
+        let all: Vec<_> = (0..41).map(|n| format!("\"CAP_{n}\"")).collect();
+        let text = format!(
+            r#"{{"ociVersion": "1.0", "process": {{"capabilities": {{"bounding": [{}]}}}},
+                 "linux": {{"maskedPaths": []}}, "annotations": {{"io.kubernetes.pod.name": "web-0"}}}}"#,
+            all.join(",")
+        );
+        write(&bundles.path().join("default/web"), "config.json", &text);
+        let found = containerd(bundles.path(), &candidate("/default/web")).unwrap();
+        assert_eq!(
+            (&*found.engine, found.privileged),
+            ("containerd", Some(true))
+        );
+        assert_eq!(
+            found.labels,
+            [("io.kubernetes.pod.name".into(), "web-0".into())]
+        );
+    }
+
+    #[test]
+    fn missing_or_invalid_state_files_are_ignored() {
+        let states = tempfile::tempdir().unwrap();
+        assert_eq!(runc(states.path(), &candidate("/web")), None);
+        write(&states.path().join("web"), "state.json", "{\"id\": ");
+        assert_eq!(runc(states.path(), &candidate("/web")), None);
+    }
+}

@@ -1,0 +1,34 @@
+//! Counters of enrichment.
+
+use super::Corrections;
+use crate::dns::DnsCounts;
+
+/// Counters of enrichment.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub struct Counters {
+    /// Kernel events handled.
+    pub events: u64,
+    /// Running processes.
+    pub processes: u64,
+    /// Containers with cached metadata.
+    pub containers: u64,
+    /// Processes evicted because the process table was full.
+    pub processes_evicted: u64,
+    /// Processes whose exit was not captured.
+    pub processes_replaced: u64,
+    /// Corrections of the process table after dropped events.
+    pub corrections: Corrections,
+    /// Processes read from `/proc` because they were unknown.
+    pub lookups: u64,
+    /// Lookups of processes that had already exited.
+    pub lookups_failed: u64,
+    /// Lookups omitted because of the rate limit.
+    pub lookups_rate_limited: u64,
+    /// Events whose process was not in the process table.
+    pub unknown_processes: u64,
+    /// Events of system calls without an event type.
+    pub unknown_syscalls: u64,
+    /// Events of processes outside the captured process tree.
+    pub out_of_scope: u64,
+    pub dns: DnsCounts,
+}

@@ -1,0 +1,284 @@
+//! Reads `/etc/passwd` and `/etc/group` of the host and of containers.
+
+use std::fs;
+use std::io::Read as _;
+use std::os::unix::fs::MetadataExt as _;
+use std::path::Path;
+use std::time::SystemTime;
+
+use nix::fcntl::{OFlag, OpenHow, ResolveFlag, openat2};
+use serde::{Deserialize, Serialize};
+use tiercel_agent_host::helper::Lookup;
+use tiercel_agent_host::host_files::{host_path, host_proc, host_root_of};
+
+use crate::accounts::files::{parse_group, parse_passwd};
+use crate::host::{Account, AccountTables};
+use crate::lookup::LookupBudget;
+
+/// Limit for `/etc/passwd` and `/etc/group` of the host; the rest is ignored. Larger user
+/// directories are served by NSS.
+const HOST_ACCOUNT_BYTES_MAX: u64 = 16 << 20;
+
+/// Limit for `/etc/passwd` and `/etc/group` of a container, which controls their content.
+const CONTAINER_ACCOUNT_BYTES_MAX: u64 = 128 << 10;
+
+/// Parsing this many bytes of a container's account files counts as one lookup, so that a container
+/// cannot keep detection busy with large files. The files of usual images are smaller, and are
+/// always parsed.
+const ACCOUNT_BYTES_PER_LOOKUP: usize = 8 << 10;
+
+/// The modification times of `/etc/passwd` and `/etc/group`.
+pub(crate) type Version = [Option<SystemTime>; 2];
+
+/// Given the known version, returns the account files of the host if they have changed.
+pub(crate) const OF_HOST: Lookup<Option<Version>, Option<(Version, AccountFiles)>> = Lookup {
+    name: "host_accounts",
+    run: of_host,
+};
+
+/// Given a process ID, returns the account files in the root directory of that process.
+pub(crate) const OF_CONTAINER: Lookup<u32, Option<AccountFiles>> = Lookup {
+    name: "container_accounts",
+    run: of_container,
+};
+
+/// Given the path on the host of a container's root directory, returns the account files in it.
+pub(crate) const IN_DIRECTORY: Lookup<String, Option<AccountFiles>> = Lookup {
+    name: "container_root_accounts",
+    run: |root| in_directory(Path::new(&root)),
+};
+
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct AccountFiles {
+    passwd: String,
+    group: String,
+    /// `uid_map` and `gid_map` of a container.
+    maps: Option<[String; 2]>,
+}
+
+impl AccountFiles {
+    /// Returns the accounts with the IDs that they have on the host.
+    pub(super) fn parse(&self) -> AccountTables {
+        let mut users = parse_passwd(&self.passwd);
+        let mut groups = parse_group(&self.group);
+        if let Some([user_map, group_map]) = &self.maps {
+            map_ids(&mut users, user_map);
+            map_ids(&mut groups, group_map);
+        }
+        AccountTables { users, groups }
+    }
+
+    /// Parses the files, unless they are too large for the rest of the budget.
+    pub(super) fn parse_within(
+        &self,
+        budget: &mut LookupBudget,
+        now_ns: u64,
+    ) -> Option<AccountTables> {
+        let lookups = (self.passwd.len() + self.group.len()) / ACCOUNT_BYTES_PER_LOOKUP;
+        (0..lookups)
+            .all(|_| budget.try_take(now_ns))
+            .then(|| self.parse())
+    }
+
+    fn read(root: &Path, bytes_max: u64) -> Option<Self> {
+        Self::read_below(&fs::File::open(root).ok()?, bytes_max)
+    }
+
+    fn read_below(root: &fs::File, bytes_max: u64) -> Option<Self> {
+        Some(Self {
+            passwd: read_text(root, "etc/passwd", bytes_max)?,
+            group: read_text(root, "etc/group", bytes_max).unwrap_or_default(),
+            maps: None,
+        })
+    }
+}
+
+/// Replaces the IDs of a container's accounts by their IDs on the host, and removes the accounts
+/// that have none. `map` is the content of `uid_map` or `gid_map`.
+fn map_ids(accounts: &mut Vec<Account>, map: &str) {
+    let numbers: Vec<u32> = map
+        .split_whitespace()
+        .filter_map(|number| number.parse().ok())
+        .collect();
+    let (ranges, _) = numbers.as_chunks();
+
+    accounts.retain_mut(|account| {
+        let Some(id) = id_on_host(account.id, ranges) else {
+            return false;
+        };
+        account.id = id;
+        true
+    });
+}
+
+/// Maps an ID of a container to the host. Each range consists of the first ID in the container, the
+/// first ID on the host, and a count.
+fn id_on_host(id: u32, ranges: &[[u32; 3]]) -> Option<u32> {
+    ranges.iter().find_map(|[inside, outside, count]| {
+        let offset = id.checked_sub(*inside).filter(|offset| offset < count)?;
+        outside.checked_add(offset)
+    })
+}
+
+fn of_host(known: Option<Version>) -> Option<(Version, AccountFiles)> {
+    let version = ["/etc/passwd", "/etc/group"].map(|path| {
+        fs::metadata(host_path(Path::new(path)))
+            .ok()?
+            .modified()
+            .ok()
+    });
+    if known == Some(version) {
+        return None;
+    }
+
+    let root = host_root_of(Path::new("/etc/passwd"));
+    let files = AccountFiles::read(root, HOST_ACCOUNT_BYTES_MAX)?;
+    Some((version, files))
+}
+
+fn of_container(pid: u32) -> Option<AccountFiles> {
+    let directory = host_proc().join(pid.to_string());
+
+    // A container's first process keeps the root directory of the host for a while. It then sees
+    // the host's `/etc`, which must not be taken for the container's.
+    let etc = device_and_inode(&directory.join("root/etc"))?;
+    let etc_of_host = device_and_inode(&host_path(Path::new("/etc")));
+    if etc == etc_of_host.unwrap_or_default() {
+        return None;
+    }
+
+    let files = AccountFiles::read(&directory.join("root"), CONTAINER_ACCOUNT_BYTES_MAX)?;
+    // A kernel without user namespaces has no maps.
+    let [users, groups] =
+        ["uid_map", "gid_map"].map(|name| fs::read_to_string(directory.join(name)).ok());
+    let maps = users.zip(groups).map(Into::into);
+
+    // The maps are also missing if the process has exited in the meantime.
+    directory.exists().then_some(AccountFiles { maps, ..files })
+}
+
+fn in_directory(path: &Path) -> Option<AccountFiles> {
+    let etc = path.join("etc");
+
+    // The kernel has reported the path without links, so a link in it was put there afterwards.
+    let how = OpenHow::new()
+        .flags(OFlag::O_PATH | OFlag::O_DIRECTORY | OFlag::O_CLOEXEC)
+        .resolve(ResolveFlag::RESOLVE_IN_ROOT | ResolveFlag::RESOLVE_NO_SYMLINKS);
+    let host_root = fs::File::open(host_root_of(&etc)).ok()?;
+    let root = fs::File::from(openat2(host_root, path, how).ok()?);
+
+    // The root directory of a container can be that of the host, or a bind mount of it.
+    if device_and_inode(&host_path(&etc)) == device_and_inode(&host_path(Path::new("/etc"))) {
+        return None;
+    }
+
+    AccountFiles::read_below(&root, CONTAINER_ACCOUNT_BYTES_MAX)
+}
+
+fn device_and_inode(path: &Path) -> Option<(u64, u64)> {
+    let metadata = fs::metadata(path).ok()?;
+    Some((metadata.dev(), metadata.ino()))
+}
+
+pub(super) fn read_text(root: &fs::File, path: &str, bytes_max: u64) -> Option<String> {
+    let bytes = read_in_root(root, path, bytes_max)?;
+    Some(String::from_utf8_lossy(&bytes).into_owned())
+}
+
+/// Reads a file below `root`, whose content a container may control. So links are resolved within
+/// `root`, only regular files are read, and the size is limited.
+fn read_in_root(root: &fs::File, path: &str, bytes_max: u64) -> Option<Vec<u8>> {
+    let how = OpenHow::new().flags(OFlag::O_RDONLY | OFlag::O_NONBLOCK | OFlag::O_CLOEXEC);
+    let file = openat2(root, path, how.resolve(ResolveFlag::RESOLVE_IN_ROOT)).ok()?;
+    let file = fs::File::from(file);
+    if !file.metadata().ok()?.is_file() {
+        return None;
+    }
+
+    let mut bytes = Vec::new();
+    file.take(bytes_max).read_to_end(&mut bytes).ok()?;
+    Some(bytes)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn container_accounts(
+        root: &Path,
+        budget: &mut LookupBudget,
+        now_ns: u64,
+    ) -> Option<AccountTables> {
+        AccountFiles::read(root, CONTAINER_ACCOUNT_BYTES_MAX)?.parse_within(budget, now_ns)
+    }
+
+    #[test]
+    fn links_are_resolved_within_the_root() {
+        let root = tempfile::tempdir().unwrap();
+        let etc = root.path().join("etc");
+        fs::create_dir(&etc).unwrap();
+        fs::create_dir(root.path().join("data")).unwrap();
+        fs::write(root.path().join("data/passwd"), "app:x:7:7::/app:/bin/sh\n").unwrap();
+        std::os::unix::fs::symlink("/data/passwd", etc.join("passwd")).unwrap();
+        std::os::unix::fs::symlink("/etc/hostname", etc.join("group")).unwrap();
+        let accounts = container_accounts(root.path(), &mut LookupBudget::default(), 0).unwrap();
+        assert_eq!(
+            accounts
+                .users
+                .iter()
+                .map(|user| &*user.name)
+                .collect::<Vec<_>>(),
+            ["app"]
+        );
+        assert_eq!(accounts.groups, []);
+    }
+
+    #[test]
+    fn root_directory_is_neither_a_link_nor_that_of_the_host() {
+        let bundle = tempfile::tempdir().unwrap();
+        let root = bundle.path().join("rootfs");
+        let link = bundle.path().join("link");
+        fs::create_dir_all(root.join("etc")).unwrap();
+        fs::write(root.join("etc/passwd"), "app:x:7:7::/app:/bin/sh\n").unwrap();
+        std::os::unix::fs::symlink(&root, &link).unwrap();
+
+        assert_eq!(&*in_directory(&root).unwrap().parse().users[0].name, "app");
+        assert!(in_directory(&link).is_none());
+        assert!(in_directory(Path::new("/")).is_none());
+    }
+
+    #[test]
+    fn only_large_account_files_are_rate_limited() {
+        let (root, mut budget) = (tempfile::tempdir().unwrap(), LookupBudget::default());
+        fs::create_dir(root.path().join("etc")).unwrap();
+        for (lines, expected) in [(20_000, 6), (100, 50)] {
+            fs::write(
+                root.path().join("etc/passwd"),
+                "a:x:7:7::/:\n".repeat(lines),
+            )
+            .unwrap();
+            assert_eq!(
+                (0..50)
+                    .filter_map(|_| container_accounts(root.path(), &mut budget, 0))
+                    .count(),
+                expected
+            );
+        }
+    }
+
+    #[test]
+    fn accounts_of_a_user_namespace_get_the_ids_of_the_host() {
+        let passwd = "root:x:0:0::/:\napp:x:1000:0::/:\nunmapped:x:70000:0::/:\n".to_owned();
+        let map = "  0  1000  1\n  1  200000  65536\n".to_owned();
+        let files = AccountFiles {
+            passwd,
+            group: String::new(),
+            maps: Some([map, String::new()]),
+        };
+        let users = files.parse().users;
+        assert_eq!(
+            Vec::from_iter(users.iter().map(|user| (&*user.name, user.id))),
+            [("root", 1000), ("app", 200_999)]
+        );
+    }
+}

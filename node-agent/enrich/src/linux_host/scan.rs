@@ -1,0 +1,342 @@
+//! Reads processes from `/proc`: all of them at the start, later those without a captured exec or
+//! fork.
+
+use std::fs;
+use std::io::Read as _;
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use procfs::FromRead;
+use procfs::process::{Stat, Status};
+use rustc_hash::FxHashMap;
+use rustix::fs::{AtFlags, CWD, Statx, StatxFlags, StatxTimestamp, statx};
+use tiercel_agent_host::helper::Lookup;
+use tiercel_agent_host::host_files::{PID_NAMESPACE, host_proc, namespaces};
+use tiercel_alert::Text;
+
+use super::cgroups;
+use crate::host::{RunningProcess, ScannedProcess};
+use crate::process::ticks_to_boot_ns;
+
+/// Limit for reading a file in `/proc`. A process controls the length of its command line, which
+/// may be gigabytes.
+const PROC_FILE_BYTES_MAX: u64 = 64 << 10;
+
+/// Limit of the environment, the same as in the BPF programs.
+const ENVIRONMENT_BYTES_MAX: usize = 4096;
+
+/// Limit of the arguments, the same as in the BPF programs.
+const ARGUMENT_BYTES_MAX: usize = 4096;
+
+/// `PF_KTHREAD` in the flags of a task.
+const KERNEL_THREAD: u32 = 0x0020_0000;
+
+/// Given a process ID and whether to read the environment, returns the attributes of the process.
+/// The environment needs more memory than all other attributes, so it is read only if required.
+pub(crate) const PROCESS: Lookup<(u32, bool), Option<ScannedProcess>> = Lookup {
+    name: "process",
+    run: |(pid, with_environment)| read_process(pid, with_environment),
+};
+
+/// Given a process ID, returns its entry in the list of running processes; `None` for kernel
+/// threads and zombies.
+pub(crate) const BRIEF: Lookup<u32, Option<RunningProcess>> = Lookup {
+    name: "process_list",
+    run: brief,
+};
+
+pub(super) fn pids() -> std::io::Result<impl Iterator<Item = u32>> {
+    Ok(fs::read_dir(host_proc())?
+        .filter_map(|entry| entry.ok()?.file_name().to_str()?.parse().ok()))
+}
+
+fn brief(pid: u32) -> Option<RunningProcess> {
+    let proc = ProcDirectory::of(pid);
+    let stat = proc.stat()?;
+    // The main thread may have exited before the other threads.
+    let has_exited = matches!(stat.state, 'Z' | 'X') && stat.num_threads <= 1;
+    if has_exited || stat.flags & KERNEL_THREAD != 0 {
+        return None;
+    }
+
+    let exe_inode = proc.executable().map_or(0, |status| status.stx_ino);
+    Some(RunningProcess {
+        pid,
+        start_ticks: stat.starttime,
+        parent_pid: number(stat.ppid),
+        exe_inode,
+    })
+}
+
+/// Reads one process; `None` if it has exited, or is a kernel thread or a zombie.
+fn read_process(pid: u32, with_environment: bool) -> Option<ScannedProcess> {
+    let stat = ProcDirectory::of(pid).stat()?;
+    // If the main thread has exited, it is a zombie (`Z`), and only the other threads have memory,
+    // files and namespaces.
+    let thread = if stat.state == 'Z' {
+        other_thread(pid)?
+    } else {
+        pid
+    };
+
+    let proc = ProcDirectory::of(thread);
+    let status = Status::from_read(proc.text("status")?.as_bytes()).ok()?;
+    let arguments = split_zero_terminated(
+        &proc.bytes("cmdline").unwrap_or_default(),
+        ARGUMENT_BYTES_MAX,
+    );
+    let exe = proc.link("exe");
+    let is_kernel_thread_or_zombie = arguments.is_empty() && exe.is_none();
+    if is_kernel_thread_or_zombie {
+        return None;
+    }
+
+    let namespaces = namespaces(thread);
+    let environment = if with_environment {
+        proc.bytes("environ").unwrap_or_default()
+    } else {
+        Vec::new()
+    };
+
+    // `/proc` lists an ID once for each nested PID namespace, and `innermost` takes the one that
+    // the process itself sees. The login user `u32::MAX` means none.
+    let mut process = ScannedProcess {
+        pid,
+        start_ticks: stat.starttime,
+        parent_pid: number(stat.ppid),
+        virtual_pid: innermost(status.nstgid.as_deref()),
+        session_id: innermost(status.nssid.as_deref()),
+        group_id: number(stat.pgrp),
+        virtual_group_id: innermost(status.nspgid.as_deref()),
+        tty: stat.tty_nr.cast_unsigned(),
+        name: stat.comm.into(),
+        arguments,
+        environment: split_zero_terminated(&environment, ENVIRONMENT_BYTES_MAX),
+        cwd: proc.link("cwd").unwrap_or_else(|| "".into()),
+        exe_path: exe.unwrap_or_else(|| "".into()),
+        uid: status.euid,
+        gid: status.egid,
+        login_uid: proc
+            .text("loginuid")
+            .and_then(|text| text.trim().parse().ok())
+            .unwrap_or(u32::MAX),
+        capabilities: [status.capprm, status.capeff, status.capinh],
+        namespaces,
+        cgroup: proc
+            .text("cgroup")
+            .map_or_else(|| "".into(), |text| cgroups::select(&text)),
+        ..ScannedProcess::default()
+    };
+    fill_executable(&mut process, &proc);
+    Some(process)
+}
+
+/// Given the IDs of a process in its nested PID namespaces, returns the ID in the innermost one.
+fn innermost(ids: Option<&[i32]>) -> u32 {
+    ids.and_then(<[i32]>::last).map_or(0, |id| number(*id))
+}
+
+/// Returns a thread of the process other than its main thread.
+fn other_thread(pid: u32) -> Option<u32> {
+    let threads = fs::read_dir(host_proc().join(format!("{pid}/task"))).ok()?;
+    threads
+        .filter_map(|entry| entry.ok()?.file_name().to_str()?.parse().ok())
+        .find(|thread| *thread != pid)
+}
+
+struct ProcDirectory(PathBuf);
+
+impl ProcDirectory {
+    fn of(task: u32) -> Self {
+        Self(host_proc().join(task.to_string()))
+    }
+
+    fn stat(&self) -> Option<Stat> {
+        Stat::from_read(self.text("stat")?.as_bytes()).ok()
+    }
+
+    /// Returns the status of the executable, without asking the server of a network file system.
+    fn executable(&self) -> Option<Statx> {
+        statx(
+            CWD,
+            self.0.join("exe"),
+            AtFlags::STATX_DONT_SYNC,
+            StatxFlags::BASIC_STATS,
+        )
+        .ok()
+    }
+
+    fn bytes(&self, file: &str) -> Option<Vec<u8>> {
+        let mut bytes = Vec::new();
+        fs::File::open(self.0.join(file))
+            .ok()?
+            .take(PROC_FILE_BYTES_MAX)
+            .read_to_end(&mut bytes)
+            .ok()?;
+        Some(bytes)
+    }
+
+    fn text(&self, file: &str) -> Option<String> {
+        self.bytes(file)
+            .map(|bytes| String::from_utf8_lossy(&bytes).into_owned())
+    }
+
+    /// Returns the target of a link, without the suffix that the kernel appends for deleted files.
+    fn link(&self, file: &str) -> Option<Text> {
+        let target = fs::read_link(self.0.join(file)).ok()?;
+        let target = target.to_string_lossy();
+        Some(target.strip_suffix(" (deleted)").unwrap_or(&target).into())
+    }
+}
+
+fn fill_executable(process: &mut ScannedProcess, proc: &ProcDirectory) {
+    let Some(status) = proc.executable() else {
+        return;
+    };
+    process.exe_inode = status.stx_ino;
+    process.exe_changed_ns = nanoseconds(status.stx_ctime);
+    process.exe_modified_ns = nanoseconds(status.stx_mtime);
+    process.exe_writable = may_write(&status, process.uid, process.gid);
+}
+
+/// Returns whether the permission bits allow the user to write. Root is always allowed to.
+fn may_write(status: &Statx, uid: u32, gid: u32) -> bool {
+    const OWNER_WRITE: u16 = 0o200;
+    const GROUP_WRITE: u16 = 0o020;
+    const OTHER_WRITE: u16 = 0o002;
+
+    let bit = if status.stx_uid == uid {
+        OWNER_WRITE
+    } else if status.stx_gid == gid {
+        GROUP_WRITE
+    } else {
+        OTHER_WRITE
+    };
+    uid == 0 || status.stx_mode & bit != 0
+}
+
+/// Splits zero-terminated texts, after truncating them to `bytes_max`.
+fn split_zero_terminated(bytes: &[u8], bytes_max: usize) -> Vec<Text> {
+    let kept = &bytes[..bytes.len().min(bytes_max)];
+    let kept = kept.strip_suffix(&[0]).unwrap_or(kept);
+    if kept.is_empty() {
+        return Vec::new();
+    }
+    kept.split(|byte| *byte == 0)
+        .map(|text| Arc::from(String::from_utf8_lossy(text)))
+        .collect()
+}
+
+/// Sets in each process when its PID namespace started, which is the start time of the process with
+/// ID 1 in that namespace.
+pub(super) fn fill_namespace_starts(processes: &mut [ScannedProcess]) {
+    let starts: FxHashMap<u32, u64> = processes
+        .iter()
+        .filter(|process| process.virtual_pid == 1)
+        .map(|init| {
+            (
+                init.namespaces[PID_NAMESPACE],
+                ticks_to_boot_ns(init.start_ticks),
+            )
+        })
+        .collect();
+    for process in processes {
+        let start = starts.get(&process.namespaces[PID_NAMESPACE]);
+        process.pid_namespace_started_boot_ns = start.copied().unwrap_or(0);
+    }
+}
+
+fn number(id: i32) -> u32 {
+    u32::try_from(id).unwrap_or(0)
+}
+
+fn nanoseconds(time: StatxTimestamp) -> u64 {
+    let whole_seconds_ns = time.tv_sec.saturating_mul(1_000_000_000);
+    u64::try_from(whole_seconds_ns.saturating_add(time.tv_nsec.into())).unwrap_or(0)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::os::unix::fs::MetadataExt as _;
+
+    use super::*;
+
+    /// Scans all processes, and compares the entry of the test process with what that process knows
+    /// about itself.
+    #[test]
+    fn own_process_is_found() {
+        let pid = std::process::id();
+        let with_environment = true;
+        let processes: Vec<_> = pids()
+            .unwrap()
+            .filter_map(|pid| read_process(pid, with_environment))
+            .collect();
+        let own = processes
+            .iter()
+            .find(|process| process.pid == pid)
+            .expect("the test process is in /proc");
+        let exe = std::env::current_exe().unwrap();
+        assert_eq!(*own.exe_path, *exe.to_str().unwrap());
+        assert_eq!(own.exe_inode, fs::metadata(&exe).unwrap().ino());
+        assert_eq!(own.parent_pid, std::os::unix::process::parent_id());
+        assert_eq!(
+            *own.cwd,
+            *std::env::current_dir().unwrap().to_str().unwrap()
+        );
+        assert_eq!(
+            own.arguments.iter().map(|text| &**text).collect::<Vec<_>>(),
+            std::env::args().collect::<Vec<_>>()
+        );
+        assert_eq!(own.uid, nix::unistd::geteuid().as_raw());
+        assert_eq!(own.gid, nix::unistd::getegid().as_raw());
+
+        // The kernel truncates the name of a process, so it is only a prefix of the file name.
+        assert!(
+            exe.file_name()
+                .unwrap()
+                .to_str()
+                .unwrap()
+                .starts_with(&*own.name)
+        );
+        assert!(own.start_ticks > 0 && own.namespaces.iter().all(|inode| *inode != 0));
+        assert!(
+            processes
+                .iter()
+                .any(|process| process.pid == own.parent_pid)
+        );
+    }
+
+    #[test]
+    fn file_size_is_limited() {
+        let directory = tempfile::tempdir().unwrap();
+        fs::write(directory.path().join("cmdline"), vec![0; 1 << 20]).unwrap();
+        let read = ProcDirectory(directory.path().to_owned())
+            .bytes("cmdline")
+            .unwrap();
+        assert_eq!(read.len() as u64, PROC_FILE_BYTES_MAX);
+    }
+
+    #[test]
+    fn kernel_threads_are_omitted() {
+        assert!(!fs::exists("/proc/2/exe").unwrap_or(false) && read_process(2, true).is_none());
+    }
+
+    #[test]
+    fn texts_are_split_and_truncated() {
+        for (bytes, max, expected) in [
+            (&b"cat\0/etc/shadow\0"[..], 64, vec!["cat", "/etc/shadow"]),
+            (b"a\0\0b\0", 64, vec!["a", "", "b"]),
+            (b"", 64, vec![]),
+            (b"abc\0def\0", 5, vec!["abc", "d"]),
+            (b"\xff\0", 64, vec!["\u{fffd}"]),
+        ] {
+            assert_eq!(
+                split_zero_terminated(bytes, max)
+                    .iter()
+                    .map(|text| &**text)
+                    .collect::<Vec<_>>(),
+                expected
+            );
+        }
+    }
+}

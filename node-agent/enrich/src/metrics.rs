@@ -1,0 +1,142 @@
+//! Metrics of enrichment: the process table, DNS, containers and lookups of container metadata.
+
+use metrics::{Counter, Gauge};
+use tiercel_agent_host::metrics::{counter, counter_with, gauge};
+
+use super::{Corrections, Enricher};
+
+/// Results of metadata lookups, as values of the label `result`.
+const LOOKUP_RESULTS: [&str; 4] = ["found", "unknown", "failed", "rejected"];
+
+/// Kinds of DNS packets, as values of the label `kind`.
+const DNS_KINDS: [&str; 4] = ["query", "answer", "foreign_answer", "malformed"];
+
+/// Metrics of an [`Enricher`].
+#[derive(Debug)]
+pub struct EnrichMetrics {
+    processes: Gauge,
+    /// The same counter under Tiercel's name and under Falco's.
+    processes_evicted: [Counter; 2],
+    corrections: [Counter; 4],
+    containers: Gauge,
+    prefetched: Counter,
+    spoofed: Counter,
+    outside_cgroup: Counter,
+    cgroups_evicted: Counter,
+    lookups: Counter,
+    lookup_retries: Counter,
+    lookup_results: [Counter; 4],
+    /// In the order of [`DNS_KINDS`].
+    dns_packets: [Counter; 4],
+    dns_names_evicted: Counter,
+}
+
+impl Default for EnrichMetrics {
+    fn default() -> Self {
+        Self {
+            processes: gauge("tiercel_agent_processes", "Processes in the process table."),
+            processes_evicted: [
+                "tiercel_agent_processes_evicted_total",
+                "falcosecurity_scap_n_drops_full_threadtable_total",
+            ]
+            .map(|name| {
+                counter(
+                    name,
+                    "Running processes evicted from the full process table.",
+                )
+            }),
+            corrections: Corrections::default().by_kind().map(|(kind, _)| {
+                let description = "Corrections of the process table after dropped events, by kind.";
+                counter_with(
+                    "tiercel_agent_process_table_corrections_total",
+                    description,
+                    &[("kind", kind)],
+                )
+            }),
+            containers: gauge(
+                "tiercel_agent_containers",
+                "Containers with cached metadata.",
+            ),
+            prefetched: counter(
+                "tiercel_agent_containers_prefetched_total",
+                "Containers whose metadata was requested before their first process started.",
+            ),
+            spoofed: counter(
+                "tiercel_agent_container_spoofed_total",
+                "Processes in the cgroup of a container that run in the namespaces of the host.",
+            ),
+            outside_cgroup: counter(
+                "tiercel_agent_container_processes_outside_cgroup_total",
+                "Processes attributed to a container although they left its cgroup.",
+            ),
+            cgroups_evicted: counter(
+                "tiercel_agent_container_cgroups_evicted_total",
+                "Cgroups evicted from the full container table.",
+            ),
+            lookups: counter(
+                "tiercel_agent_container_lookups_total",
+                "Metadata lookups at container runtimes.",
+            ),
+            lookup_retries: counter(
+                "tiercel_agent_container_lookup_retries_total",
+                "Retried metadata lookups.",
+            ),
+            lookup_results: LOOKUP_RESULTS.map(|result| {
+                let description = "Finished metadata lookups, by result.";
+                counter_with(
+                    "tiercel_agent_container_lookup_results_total",
+                    description,
+                    &[("result", result)],
+                )
+            }),
+            dns_packets: DNS_KINDS.map(|kind| {
+                let description = "Captured DNS packets, by kind. A foreign answer is not from a configured resolver, and names no address.";
+                counter_with("tiercel_agent_dns_packets_total", description, &[("kind", kind)])
+            }),
+            dns_names_evicted: counter(
+                "tiercel_agent_dns_names_evicted_total",
+                "Names of addresses that were forgotten because a table was full.",
+            ),
+        }
+    }
+}
+
+impl EnrichMetrics {
+    /// Publishes the counters of the enricher, which are cumulative.
+    pub fn publish(&self, enricher: &Enricher) {
+        let counters = enricher.counters();
+        self.processes.set(counters.processes as f64);
+        for counter in &self.processes_evicted {
+            counter.absolute(counters.processes_evicted);
+        }
+        for (counter, (_, count)) in self.corrections.iter().zip(counters.corrections.by_kind()) {
+            counter.absolute(count);
+        }
+
+        let dns = counters.dns;
+        let packets = [dns.queries, dns.answers, dns.foreign_answers, dns.malformed];
+        for (counter, count) in self.dns_packets.iter().zip(packets) {
+            counter.absolute(count);
+        }
+        self.dns_names_evicted.absolute(dns.names_evicted);
+
+        self.containers.set(counters.containers as f64);
+        let (table, lookups) = enricher.container_counts();
+        self.prefetched.absolute(table.prefetched);
+        self.spoofed.absolute(table.spoofed);
+        self.outside_cgroup.absolute(table.outside_cgroup);
+        self.cgroups_evicted.absolute(table.evicted);
+
+        self.lookups.absolute(lookups.requests);
+        self.lookup_retries.absolute(lookups.retries);
+        let results = [
+            lookups.found,
+            lookups.unknown,
+            lookups.failed,
+            lookups.rejected,
+        ];
+        for (counter, count) in self.lookup_results.iter().zip(results) {
+            counter.absolute(count);
+        }
+    }
+}

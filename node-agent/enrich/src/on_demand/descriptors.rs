@@ -1,0 +1,149 @@
+//! File descriptors of a process, read from `/proc`.
+
+use std::fs;
+use std::net::IpAddr;
+use std::os::unix::ffi::OsStrExt as _;
+use std::path::Path;
+
+use tiercel_alert::Text;
+use tiercel_detection::event::FdKind;
+
+use super::sockets;
+use crate::parameters::anonymous_kind;
+
+/// Limit of file descriptors whose type is read; the same as in Falco.
+const DESCRIPTORS_MAX: usize = 4096;
+
+/// The descriptors that are searched for the connection of an SSH server. The server opens few
+/// files before the connection, so the socket has a low number.
+const FIRST_DESCRIPTORS: std::ops::Range<u32> = 0..16;
+
+/// Limit for the sockets of a process that are named. Each name takes a pass over a table of sockets.
+const NAMED_SOCKETS_MAX: usize = 8;
+
+/// Returns the number of open file descriptors.
+pub(super) fn count(directory: &Path) -> Option<u64> {
+    Some(fs::read_dir(directory.join("fd")).ok()?.count() as u64)
+}
+
+/// Returns the distinct types of the open file descriptors, in the order of their first occurrence.
+pub(super) fn kinds(directory: &Path) -> Option<Vec<FdKind>> {
+    let entries = fs::read_dir(directory.join("fd")).ok()?;
+    let numbers = entries.filter_map(|entry| entry.ok()?.file_name().to_str()?.parse().ok());
+    let mut numbers: Vec<u32> = numbers.take(DESCRIPTORS_MAX).collect();
+    numbers.sort_unstable();
+
+    let mut kinds = Vec::new();
+    for number in numbers {
+        let Some(target) = link(directory, number) else {
+            continue;
+        };
+        let kind = kind_of(directory, number, &target);
+        if !kinds.contains(&kind) {
+            kinds.push(kind);
+        }
+    }
+    Some(kinds)
+}
+
+/// Returns the type and the name of a file descriptor.
+pub(super) fn one(directory: &Path, number: u32) -> Option<(FdKind, Text)> {
+    let target = link(directory, number)?;
+    let kind = kind_of(directory, number, &target);
+    let name = match socket_inode(&target) {
+        Some(inode) => sockets::name(directory, kind, inode),
+        None => target,
+    };
+    Some((kind, name.into()))
+}
+
+/// Returns the remote address of the first IP socket; `None` if that socket is not connected.
+pub(super) fn remote_address(directory: &Path) -> Option<IpAddr> {
+    for number in FIRST_DESCRIPTORS {
+        let Some(target) = link(directory, number) else {
+            continue;
+        };
+        let kind = kind_of(directory, number, &target);
+        if matches!(kind, FdKind::Ipv4 | FdKind::Ipv6) {
+            return sockets::remote_address(directory, kind, socket_inode(&target)?);
+        }
+    }
+    None
+}
+
+/// Returns the different names of the first IP sockets.
+pub(super) fn ip_sockets(directory: &Path) -> Vec<String> {
+    let entries = fs::read_dir(directory.join("fd")).into_iter().flatten();
+    let numbers = entries.filter_map(|entry| entry.ok()?.file_name().to_str()?.parse().ok());
+
+    let mut inodes = Vec::new();
+    let mut names = Vec::new();
+    for number in numbers.take(DESCRIPTORS_MAX) {
+        let target = link(directory, number).unwrap_or_default();
+        let Some(inode) = socket_inode(&target).map(str::to_owned) else {
+            continue;
+        };
+        let kind = kind_of(directory, number, &target);
+        if !matches!(kind, FdKind::Ipv4 | FdKind::Ipv6) || inodes.contains(&inode) {
+            continue;
+        }
+
+        names.push(sockets::name(directory, kind, &inode));
+        inodes.push(inode);
+        if inodes.len() >= NAMED_SOCKETS_MAX {
+            break;
+        }
+    }
+
+    // A socket that is neither bound nor connected has no name.
+    names.retain(|name| !name.is_empty());
+    names
+}
+
+fn socket_inode(target: &str) -> Option<&str> {
+    target.strip_prefix("socket:[")?.strip_suffix(']')
+}
+
+/// Returns the target of a file descriptor, without the suffix that the kernel appends for deleted
+/// files.
+fn link(directory: &Path, number: u32) -> Option<String> {
+    let target = fs::read_link(directory.join("fd").join(number.to_string())).ok()?;
+    let target = String::from_utf8_lossy(target.as_os_str().as_bytes()).into_owned();
+    Some(
+        target
+            .strip_suffix(" (deleted)")
+            .map(str::to_owned)
+            .unwrap_or(target),
+    )
+}
+
+fn kind_of(directory: &Path, number: u32, target: &str) -> FdKind {
+    match target {
+        _ if target.starts_with("socket:[") => {
+            sockets::kind(&directory.join("fd").join(number.to_string()))
+        }
+        _ if target.starts_with("pipe:[") => FdKind::Pipe,
+        _ if target.starts_with("/memfd:") => FdKind::Memfd,
+        _ if target.starts_with('/') => file_kind(directory, number),
+        _ => anonymous_kind(target.strip_prefix("anon_inode:").unwrap_or(target))
+            .unwrap_or(FdKind::Unknown),
+    }
+}
+
+/// Recognises directories by their open flags, as Falco does. Accessing the file itself could block
+/// on a network file system.
+fn file_kind(directory: &Path, number: u32) -> FdKind {
+    let flags = open_flags(directory, number);
+    if flags.is_some_and(|flags| flags & nix::libc::O_DIRECTORY != 0) {
+        FdKind::Directory
+    } else {
+        FdKind::File
+    }
+}
+
+/// Returns the flags with which a file descriptor was opened.
+fn open_flags(directory: &Path, number: u32) -> Option<i32> {
+    let info = fs::read_to_string(directory.join("fdinfo").join(number.to_string())).ok()?;
+    let octal = info.lines().find_map(|line| line.strip_prefix("flags:"))?;
+    i32::from_str_radix(octal.trim(), 8).ok()
+}

@@ -1,0 +1,128 @@
+//! Events of dup, dup2, dup3 and fcntl(F_DUPFD).
+
+use tiercel_agent_capture::kernel_event::{
+    Dup, FileObject, InheritedDescriptor, OpenDescriptors, SocketObject,
+};
+use tiercel_alert::Text;
+use tiercel_detection::event::flags::{
+    FCNTL_COMMANDS, FILE_FLAGS, ppm_descriptor_flags, ppm_fcntl_command,
+};
+use tiercel_detection::event::{
+    Descriptors, EventKind, FdKind, FileDescriptor, Parameters, Trust, kinds,
+};
+
+use super::{
+    Built, ParameterContext, choice, files, flags, hex, int, new_fd, plain_fd, uint,
+    unknown_descriptor, used_fd,
+};
+use crate::sockets::{self, SocketTable};
+
+/// Builds the event of a duplicated file descriptor; `fd.*` describes the new one.
+pub(crate) fn dup(kind: EventKind, dup: &Dup, context: &mut ParameterContext<'_>) -> Built {
+    let old = i64::from(int(dup.arguments[0]));
+    let fd = if dup.result < 0 {
+        unknown_descriptor(old)
+    } else {
+        descriptor(dup, context)
+    };
+    Built {
+        kind,
+        result: Some(dup.result),
+        parameters: parameters(kind, dup, old, &fd),
+        fd: Some(fd),
+        trust: Trust::Kernel,
+    }
+}
+
+/// Returns the types and names of the descriptors of a process.
+pub(crate) fn descriptors(
+    open: &OpenDescriptors,
+    inherited: &[InheritedDescriptor],
+    table: &SocketTable,
+) -> Descriptors {
+    let inherited = inherited
+        .iter()
+        .map(|descriptor| (descriptor.number, inherited_kind(descriptor)))
+        .collect();
+    Descriptors {
+        standard: std::array::from_fn(|number| standard_stream(open, number, table)),
+        inherited,
+        count: open.count,
+    }
+}
+
+/// Returns the type and the name of standard input, output or error, if it is open.
+fn standard_stream(
+    open: &OpenDescriptors,
+    number: usize,
+    table: &SocketTable,
+) -> Option<(FdKind, Text)> {
+    if let Some(socket) = &open.sockets[number] {
+        let fd = sockets::descriptor(0, socket, table.get_or_infer(socket));
+        return Some((fd.kind?, fd.name));
+    }
+
+    let file = open.files[number].as_ref()?;
+    Some((files::kind(file), file.path.clone()))
+}
+
+fn inherited_kind(descriptor: &InheritedDescriptor) -> FdKind {
+    let is_socket = descriptor.family != 0;
+    if is_socket {
+        let socket = SocketObject {
+            family: descriptor.family,
+            ..SocketObject::default()
+        };
+        sockets::kind(&socket, None)
+    } else {
+        files::kind(&FileObject {
+            path: descriptor.name.clone(),
+            mode: u32::from(descriptor.mode),
+            ..FileObject::default()
+        })
+    }
+}
+
+fn descriptor(dup: &Dup, context: &mut ParameterContext<'_>) -> FileDescriptor {
+    if let Some(socket) = &dup.socket {
+        let state = context.sockets.get_or_infer(socket);
+        return sockets::descriptor(dup.result, socket, state);
+    }
+    match &dup.file {
+        Some(file) => files::descriptor(dup.result, file, context),
+        None => unknown_descriptor(dup.result),
+    }
+}
+
+/// Builds the parameters of a call that has duplicated the descriptor `old` as `fd`.
+fn parameters(kind: EventKind, dup: &Dup, old: i64, fd: &FileDescriptor) -> Parameters {
+    // `new_fd` and `used_fd` show a number together with the file behind it. `plain_fd` shows only
+    // the number.
+    let res = new_fd("res", dup.result, fd);
+    let source_name = if kind == kinds::FCNTL { "fd" } else { "oldfd" };
+    let source = if dup.result < 0 {
+        plain_fd(source_name, old)
+    } else {
+        used_fd(source_name, old, fd)
+    };
+    let target = || used_fd("newfd", i64::from(int(dup.arguments[1])), fd);
+
+    // The `ppm_*` functions translate the numbers of Linux into Falco's.
+    match kind {
+        kinds::DUP2 => vec![res, source, target()],
+        kinds::DUP3 => {
+            let bits = ppm_descriptor_flags(uint(dup.arguments[2]));
+            vec![res, source, target(), flags("flags", bits, FILE_FLAGS)]
+        }
+        kinds::FCNTL => {
+            let command = ppm_fcntl_command(dup.arguments[1]);
+            vec![
+                res,
+                source,
+                choice("cmd", command, FCNTL_COMMANDS),
+                hex("arg", dup.arguments[2]),
+            ]
+        }
+        _ => vec![res, source],
+    }
+}

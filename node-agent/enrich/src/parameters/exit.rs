@@ -1,0 +1,29 @@
+//! Events of exited threads.
+
+use tiercel_agent_capture::kernel_event::Exit;
+use tiercel_detection::event::flags::SIGNALS;
+use tiercel_detection::event::{Trust, kinds};
+
+use super::{Built, ParameterContext, choice, errno, unsigned};
+
+/// Builds the event of an exit. The code is decoded as by wait(2).
+pub(crate) fn exit(exit: &Exit, context: &mut ParameterContext<'_>) -> Built {
+    const SIGNAL_MASK: i32 = 0x7f;
+    const CORE_DUMPED: i32 = 0x80;
+
+    let signal = u64::from((exit.code & SIGNAL_MASK).unsigned_abs());
+    let exit_status = exit.code >> 8 & 0xff;
+    Built {
+        kind: kinds::PROCEXIT,
+        result: Some(i64::from(exit.code)),
+        parameters: vec![
+            errno("status", i64::from(exit.code)),
+            errno("ret", i64::from(exit_status)),
+            choice("sig", signal, SIGNALS),
+            unsigned("core", u64::from(exit.code & CORE_DUMPED != 0)),
+            context.pid("reaper_tid", i64::from(exit.reaper_pid)),
+        ],
+        fd: None,
+        trust: Trust::Kernel,
+    }
+}

@@ -1,0 +1,277 @@
+//! Builds the parameters and the file descriptor of events, with one file for each variant of
+//! `KernelEventData`.
+
+mod dns;
+mod dup;
+mod exec;
+mod exit;
+mod files;
+mod fork;
+mod links;
+mod network;
+mod open;
+mod path;
+mod path_change;
+mod scalar;
+
+use std::sync::{Arc, LazyLock};
+
+use tiercel_alert::Text;
+use tiercel_detection::event::{
+    EventKind, FdKind, FileDescriptor, FlagTable, L4Protocol, Parameter, ParameterValue,
+    Parameters, Process, Trust,
+};
+
+pub(super) use dns::dns;
+pub(super) use dup::{descriptors, dup};
+pub(super) use exec::exec;
+pub(super) use exit::exit;
+pub(crate) use files::anonymous_kind;
+pub(super) use fork::fork;
+pub(super) use links::{followed_script, path_aliases, with_same_mounts};
+pub(super) use network::network;
+pub(super) use open::open;
+pub(super) use path::path_call;
+pub(super) use path_change::path_change;
+pub(super) use scalar::scalar;
+
+use super::accounts::files::AccountId;
+use super::accounts::{AccountScope, Accounts};
+use super::file_identity::FileIdentities;
+use super::host::Host;
+use super::process::ProcessTable;
+use super::sockets::SocketTable;
+
+/// File descriptor number for the current directory.
+const AT_FDCWD: i32 = -100;
+
+/// Falco's name for a missing tuple, path or buffer.
+static NULL: LazyLock<Text> = LazyLock::new(|| "NULL".into());
+
+/// Shared empty text.
+static EMPTY: LazyLock<Text> = LazyLock::new(|| "".into());
+
+/// State of the host for the parameters of one event.
+#[derive(Debug)]
+pub(super) struct ParameterContext<'a> {
+    /// The process, including the effect of the event.
+    pub(super) process: &'a Arc<Process>,
+    /// The ancestors of the process, parent first.
+    pub(super) lineage: &'a [Arc<Process>],
+    /// Host thread ID.
+    pub(super) thread_id: u32,
+    pub(super) processes: &'a ProcessTable,
+    /// Users and groups.
+    pub(super) accounts: &'a Accounts,
+    /// Selects the users and groups of the host or of the container.
+    pub(super) scope: AccountScope,
+    /// Files behind the paths in rules.
+    pub(super) identities: &'a mut FileIdentities,
+    /// State of sockets.
+    pub(super) sockets: &'a mut SocketTable,
+    /// Provides the data that is in none of the tables.
+    pub(super) host: &'a mut dyn Host,
+    /// Time of the event, nanoseconds since boot.
+    pub(super) now_ns: u64,
+}
+
+/// Part of an event that depends on its type.
+#[derive(Debug)]
+pub(super) struct Built {
+    pub(super) kind: EventKind,
+    pub(super) result: Option<i64>,
+    pub(super) parameters: Parameters,
+    pub(super) fd: Option<FileDescriptor>,
+    pub(super) trust: Trust,
+}
+
+impl ParameterContext<'_> {
+    fn user(&self, name: &'static str, id: u32) -> Parameter {
+        let known =
+            (id != u32::MAX).then(|| self.accounts.known_name(&self.scope, AccountId::User(id)));
+        parameter(name, ParameterValue::Uid { id, name: known })
+    }
+
+    fn group(&self, name: &'static str, id: u32) -> Parameter {
+        let known =
+            (id != u32::MAX).then(|| self.accounts.known_name(&self.scope, AccountId::Group(id)));
+        parameter(name, ParameterValue::Gid { id, name: known })
+    }
+
+    /// Creates a parameter for a process ID; 0 and negative IDs do not refer to a single process.
+    fn pid(&self, name: &'static str, id: i64) -> Parameter {
+        let known = u32::try_from(id)
+            .ok()
+            .filter(|pid| *pid != 0)
+            .and_then(|pid| self.processes.name_of(pid).cloned());
+        parameter(name, ParameterValue::Pid { id, name: known })
+    }
+
+    /// Creates a parameter for the process of the event.
+    fn own_pid(&self, name: &'static str, id: i64) -> Parameter {
+        let known = Some(self.process.name.clone());
+        parameter(name, ParameterValue::Pid { id, name: known })
+    }
+}
+
+fn parameter(name: &'static str, value: ParameterValue) -> Parameter {
+    Parameter { name, value }
+}
+
+fn empty(name: &'static str) -> Parameter {
+    parameter(name, ParameterValue::Empty)
+}
+
+fn errno(name: &'static str, value: i64) -> Parameter {
+    parameter(name, ParameterValue::Errno(value))
+}
+
+fn signed(name: &'static str, value: i64) -> Parameter {
+    parameter(name, ParameterValue::Signed(value))
+}
+
+fn unsigned(name: &'static str, value: u64) -> Parameter {
+    parameter(name, ParameterValue::Unsigned(value))
+}
+
+fn hex(name: &'static str, value: u64) -> Parameter {
+    parameter(name, ParameterValue::Hex(value))
+}
+
+fn text(name: &'static str, value: impl Into<Text>) -> Parameter {
+    parameter(name, ParameterValue::Text(value.into()))
+}
+
+/// Creates a text parameter, or Falco's `NULL`.
+fn text_or_null(name: &'static str, value: Option<String>) -> Parameter {
+    parameter(
+        name,
+        ParameterValue::Text(value.map_or_else(|| NULL.clone(), Text::from)),
+    )
+}
+
+/// Creates a parameter for bytes; an empty value is Falco's `NULL`.
+fn bytes(name: &'static str, value: &[u8]) -> Parameter {
+    match value {
+        [] => parameter(name, ParameterValue::Text(NULL.clone())),
+        some => parameter(name, ParameterValue::Bytes(some.into())),
+    }
+}
+
+fn flags(name: &'static str, value: u64, table: &'static FlagTable) -> Parameter {
+    parameter(name, ParameterValue::Flags(value, table))
+}
+
+fn choice(name: &'static str, value: u64, table: &'static FlagTable) -> Parameter {
+    parameter(name, ParameterValue::Enum(value, table))
+}
+
+/// Creates a parameter for a new file descriptor, or the negative errno of a failed call.
+fn new_fd(name: &'static str, result: i64, fd: &FileDescriptor) -> Parameter {
+    if result < 0 {
+        plain_fd(name, result)
+    } else {
+        used_fd(name, result, fd)
+    }
+}
+
+/// Creates a parameter for a file descriptor and its file.
+fn used_fd(name: &'static str, number: i64, fd: &FileDescriptor) -> Parameter {
+    let protocol = fd
+        .socket
+        .as_ref()
+        .map_or(L4Protocol::Unknown, |socket| socket.protocol);
+    parameter(
+        name,
+        ParameterValue::Fd {
+            number,
+            kind: fd.kind,
+            protocol,
+            name: fd.name.clone(),
+        },
+    )
+}
+
+/// Creates a parameter for a file descriptor whose file is unknown.
+fn plain_fd(name: &'static str, number: i64) -> Parameter {
+    parameter(
+        name,
+        ParameterValue::Fd {
+            number,
+            kind: None,
+            protocol: L4Protocol::Unknown,
+            name: EMPTY.clone(),
+        },
+    )
+}
+
+/// Creates a parameter for a file descriptor, with its file if that is known.
+fn optional_fd(name: &'static str, number: i64, fd: Option<&FileDescriptor>) -> Parameter {
+    match fd {
+        Some(fd) => used_fd(name, number, fd),
+        None => plain_fd(name, number),
+    }
+}
+
+/// Creates a parameter for a path that has no separate absolute form.
+fn plain_path(name: &'static str, given: &Text) -> Parameter {
+    let value = ParameterValue::Path {
+        given: given.clone(),
+        resolved: None,
+    };
+    parameter(name, value)
+}
+
+/// Creates a parameter for a path; a relative path also has its absolute form.
+fn path(name: &'static str, given: &Text, absolute: impl FnOnce() -> Text) -> Parameter {
+    let resolved = (!given.is_empty() && !given.starts_with('/')).then(absolute);
+    parameter(
+        name,
+        ParameterValue::Path {
+            given: given.clone(),
+            resolved,
+        },
+    )
+}
+
+/// Returns the `fd.*` fields of a file descriptor whose file is unknown.
+fn unknown_descriptor(number: i64) -> FileDescriptor {
+    FileDescriptor::named(number, EMPTY.clone(), EMPTY.clone())
+}
+
+/// Returns the `fd.*` fields of a call that failed to create a file descriptor.
+fn no_descriptor() -> FileDescriptor {
+    unknown_descriptor(-1)
+}
+
+/// Returns the `fd.*` fields of a new file descriptor without a path.
+fn typed_descriptor(result: i64, kind: FdKind, name: Text) -> FileDescriptor {
+    if result < 0 {
+        return no_descriptor();
+    }
+    FileDescriptor {
+        number: result,
+        kind: Some(kind),
+        name,
+        raw_name: EMPTY.clone(),
+        ..FileDescriptor::default()
+    }
+}
+
+/// Converts an argument register to a C `int`.
+#[expect(
+    clippy::cast_possible_truncation,
+    reason = "the kernel reads the low 32 bits of the register too"
+)]
+fn int(argument: u64) -> i32 {
+    argument as i32
+}
+
+/// Converts an argument register to a C `unsigned int`.
+#[expect(
+    clippy::cast_possible_truncation,
+    reason = "the kernel reads the low 32 bits of the register too"
+)]
+fn uint(argument: u64) -> u32 {
+    argument as u32
+}

@@ -1,0 +1,476 @@
+//! Events of system calls on sockets.
+
+use tiercel_agent_capture::kernel_event::{Address, CONNECT_CONTINUES, Network, SocketObject};
+use tiercel_alert::Text;
+use tiercel_detection::event::flags::{
+    FILE_FLAGS, SHUTDOWN_HOW, SOCKET_FAMILIES, ppm_descriptor_flags,
+};
+use tiercel_detection::event::{
+    Endpoint, EventKind, FileDescriptor, L4Protocol, Parameter, Parameters, Role, Trust, kinds,
+};
+
+use super::{
+    Built, ParameterContext, bytes, choice, empty, errno, flags, hex, int, new_fd, no_descriptor,
+    signed, text_or_null, uint, unknown_descriptor, unsigned, used_fd,
+};
+use crate::sockets::{self, AF_UNIX, SocketState};
+
+/// `EINPROGRESS`. A connect with this result is treated as an established connection.
+const IN_PROGRESS: i64 = -115;
+
+/// `MSG_FASTOPEN`: the call connects the socket and sends its data in the first packet.
+const FAST_OPEN: u32 = 0x2000_0000;
+
+/// Flags in the type argument of socket(2): `SOCK_NONBLOCK` and `SOCK_CLOEXEC`.
+const SOCKET_FLAGS: u32 = 0o2_004_000;
+
+/// Builds the event of a system call on a socket.
+pub(crate) fn network(
+    kind: EventKind,
+    call: &Network,
+    context: &mut ParameterContext<'_>,
+) -> Built {
+    // A connect that goes on in the kernel is reported as if it had returned EINPROGRESS.
+    let in_progress = continues_connecting(kind, call).then(|| Network {
+        result: IN_PROGRESS,
+        ..call.clone()
+    });
+    let call = in_progress.as_ref().unwrap_or(call);
+
+    let (parameters, fd) = match kind {
+        kinds::SOCKET => socket(call, context),
+        kinds::CONNECT => connect(call, context),
+        kinds::ACCEPT | kinds::ACCEPT4 => accept(kind, call, context),
+        kinds::BIND => bind(call, context),
+        kinds::LISTEN => listen(call, context),
+        kinds::SENDTO | kinds::SENDMSG | kinds::SENDMMSG => send(kind, call, context),
+        kinds::RECVFROM | kinds::RECVMSG | kinds::RECVMMSG => receive(kind, call, context),
+        _ => other(kind, call, context),
+    };
+
+    let trust = if call.socket.is_some() && !depends_on_user_memory(kind, call) {
+        Trust::Kernel
+    } else {
+        Trust::User
+    };
+    Built {
+        kind,
+        result: Some(call.result),
+        parameters,
+        fd: Some(fd),
+        trust,
+    }
+}
+
+/// Returns whether the kernel continues to connect although the call has returned: after a signal,
+/// or because an io_uring request was cancelled.
+fn continues_connecting(kind: EventKind, call: &Network) -> bool {
+    let is_tcp = |socket| sockets::protocol(socket) == L4Protocol::Tcp;
+    kind == kinds::CONNECT
+        && CONNECT_CONTINUES.contains(&call.result)
+        && call.socket.as_ref().is_some_and(is_tcp)
+}
+
+/// Returns whether the address in the event was read from user memory, where another thread may
+/// have changed it: the destination of a datagram, and the address of a failed call.
+fn depends_on_user_memory(kind: EventKind, call: &Network) -> bool {
+    match kind {
+        kinds::CONNECT => call.result < 0 && call.result != IN_PROGRESS,
+        kinds::BIND => call.result < 0,
+        kinds::SENDTO | kinds::SENDMSG | kinds::SENDMMSG => call.given.is_some(),
+        _ => false,
+    }
+}
+
+fn socket(call: &Network, context: &mut ParameterContext<'_>) -> (Parameters, FileDescriptor) {
+    let fd = match &call.socket {
+        Some(socket) if call.result >= 0 => {
+            context.sockets.remove(socket);
+            sockets::descriptor(call.result, socket, SocketState::default())
+        }
+        _ => no_descriptor(),
+    };
+
+    let [domain, kind, protocol, ..] = call.arguments.map(uint);
+    let parameters = vec![
+        new_fd("fd", call.result, &fd),
+        choice("domain", u64::from(domain), SOCKET_FAMILIES),
+        unsigned("type", u64::from(kind)),
+        unsigned("proto", u64::from(protocol)),
+        flags(
+            "flags",
+            ppm_descriptor_flags(kind & SOCKET_FLAGS),
+            FILE_FLAGS,
+        ),
+    ];
+    (parameters, fd)
+}
+
+/// Builds the parameters and the descriptor of a connect. The peer of an established connection is
+/// read from the kernel; the peer of a failed connection is the requested address.
+fn connect(call: &Network, context: &mut ParameterContext<'_>) -> (Parameters, FileDescriptor) {
+    let (fd, tuple) = match &call.socket {
+        Some(socket) => connect_socket(call, socket, context),
+        None => (unknown_descriptor(i64::from(call.fd)), None),
+    };
+    let parameters = vec![
+        errno("res", call.result),
+        text_or_null("tuple", tuple),
+        used_fd("fd", i64::from(call.fd), &fd),
+        text_or_empty("addr", call.given.as_ref()),
+    ];
+    (parameters, fd)
+}
+
+/// Updates the state of a socket after a connect. Returns its descriptor and the text of the
+/// parameter `tuple`.
+fn connect_socket(
+    call: &Network,
+    socket: &SocketObject,
+    context: &mut ParameterContext<'_>,
+) -> (FileDescriptor, Option<String>) {
+    // A non-blocking connect that is still in progress counts as connected.
+    let connected = call.result >= 0 || call.result == IN_PROGRESS;
+
+    // `given` is the address that the program has passed, and `remote` the peer that the kernel has
+    // stored in the socket.
+    let requested = sockets::endpoint(call.given.as_ref());
+    let actual = sockets::endpoint(socket.remote.as_ref()).filter(|end| end.port != 0);
+    let peer = if connected {
+        actual.or(requested)
+    } else {
+        requested
+    };
+    let state = SocketState {
+        role: Role::Client,
+        peer,
+        connected,
+    };
+
+    let mut fd = sockets::descriptor(i64::from(call.fd), socket, state);
+    let tuple = match socket.family {
+        AF_UNIX => Some(sockets::unix_tuple_text(socket, call.given.as_ref())),
+        _ => sockets::tuple_text(sockets::endpoint(socket.local.as_ref()), peer),
+    };
+    if socket.family == AF_UNIX && connected {
+        fd.name = tuple.clone().unwrap_or_default().into();
+        // The program may have connected through a symbolic link, so the path to which the server
+        // is bound becomes an alias.
+        let bound: Text = sockets::unix_tuple_text(socket, socket.remote.as_ref()).into();
+        if socket.remote.is_some() && bound != fd.name {
+            fd.aliases.push(bound);
+        }
+    }
+
+    if connected {
+        // `set_state` returns whether the peer has changed, which is part of the name.
+        fd.name_changed = set_state(socket, state, context);
+    }
+    (fd, tuple)
+}
+
+/// Sets the state of a socket; returns whether its peer has changed.
+fn set_state(
+    socket: &SocketObject,
+    state: SocketState,
+    context: &mut ParameterContext<'_>,
+) -> bool {
+    let has_changed = context
+        .sockets
+        .get(socket)
+        .is_none_or(|before| before.peer != state.peer);
+    context.sockets.set(socket, state);
+    has_changed
+}
+
+/// Builds the parameters of an accept and the descriptor of the new connection.
+fn accept(
+    kind: EventKind,
+    call: &Network,
+    context: &mut ParameterContext<'_>,
+) -> (Parameters, FileDescriptor) {
+    let (fd, tuple) = match &call.socket {
+        Some(socket) if call.result >= 0 => {
+            let peer = sockets::endpoint(socket.remote.as_ref());
+            let state = SocketState {
+                role: Role::Server,
+                peer,
+                connected: true,
+            };
+            context.sockets.set(socket, state);
+            let fd = FileDescriptor {
+                name_changed: true,
+                ..sockets::descriptor(call.result, socket, state)
+            };
+            let tuple = fd.name.to_string();
+            (fd, Some(tuple).filter(|tuple| !tuple.is_empty()))
+        }
+        _ => (no_descriptor(), None),
+    };
+
+    let mut parameters: Parameters =
+        vec![new_fd("fd", call.result, &fd), text_or_null("tuple", tuple)];
+    // Falco has parameters for the queue of the listening socket, which Tiercel does not capture.
+    parameters.extend(["queuepct", "queuelen", "queuemax"].map(empty));
+    if kind == kinds::ACCEPT4 {
+        parameters.push(hex("flags", u64::from(uint(call.arguments[3]))));
+    }
+    (parameters, fd)
+}
+
+/// Builds the parameters and the descriptor of a bind.
+fn bind(call: &Network, context: &mut ParameterContext<'_>) -> (Parameters, FileDescriptor) {
+    let number = i64::from(call.fd);
+
+    // A completed io_uring request has no pointer to the given address any more, so the address of
+    // the socket is used instead.
+    let local = call
+        .socket
+        .as_ref()
+        .and_then(|socket| socket.local.as_ref());
+    let actual = local.filter(|_| call.result >= 0);
+    let given = call.given.as_ref().or(actual);
+
+    let fd = match &call.socket {
+        Some(socket) if call.result >= 0 => bind_socket(number, socket, given, context),
+        Some(socket) => sockets::descriptor(number, socket, SocketState::default()),
+        None => unknown_descriptor(number),
+    };
+    let parameters = vec![
+        errno("res", call.result),
+        text_or_empty("addr", given),
+        used_fd("fd", number, &fd),
+    ];
+    (parameters, fd)
+}
+
+/// Updates the state of a socket after a successful bind, and returns its descriptor. A socket that
+/// is bound to a specific port is a server.
+fn bind_socket(
+    number: i64,
+    socket: &SocketObject,
+    given: Option<&Address>,
+    context: &mut ParameterContext<'_>,
+) -> FileDescriptor {
+    let local = sockets::endpoint(socket.local.as_ref());
+
+    // `given` is the address that the program has passed. With port 0, the kernel chooses a port.
+    let endpoint = sockets::endpoint(given).or(local);
+    let is_server = endpoint.is_some_and(|end| end.port != 0);
+    let state = SocketState {
+        role: if is_server {
+            Role::Server
+        } else {
+            Role::Unknown
+        },
+        ..SocketState::default()
+    };
+    context.sockets.set(socket, state);
+
+    let mut fd = sockets::descriptor(number, socket, state);
+
+    // Without a specific port, the socket is named after the address as it was passed.
+    if !is_server {
+        let address = given.and_then(sockets::address_text);
+        fd.name = address.unwrap_or_default().into();
+    }
+    fd.name_changed = !fd.name.is_empty();
+    fd
+}
+
+fn listen(call: &Network, context: &mut ParameterContext<'_>) -> (Parameters, FileDescriptor) {
+    let number = i64::from(call.fd);
+    let fd = match &call.socket {
+        Some(socket) => {
+            let state = SocketState {
+                role: Role::Server,
+                ..SocketState::default()
+            };
+            if call.result >= 0 {
+                context.sockets.set(socket, state);
+            }
+            sockets::descriptor(number, socket, state)
+        }
+        None => unknown_descriptor(number),
+    };
+
+    let parameters = vec![
+        errno("res", call.result),
+        used_fd("fd", number, &fd),
+        signed("backlog", i64::from(int(call.arguments[1]))),
+    ];
+    (parameters, fd)
+}
+
+/// Builds the parameters and the descriptor of sendto, sendmsg and sendmmsg.
+fn send(
+    kind: EventKind,
+    call: &Network,
+    context: &mut ParameterContext<'_>,
+) -> (Parameters, FileDescriptor) {
+    let peer = sockets::endpoint(call.given.as_ref());
+    // sendmsg has its flags as the third argument, the other calls as the fourth.
+    let flags = if kind == kinds::SENDMSG {
+        call.arguments[2]
+    } else {
+        call.arguments[3]
+    };
+
+    // With TCP Fast Open, the call also connects the socket.
+    let fd = match &call.socket {
+        Some(socket)
+            if uint(flags) & FAST_OPEN != 0 && sockets::protocol(socket) == L4Protocol::Tcp =>
+        {
+            connect_and_send(call, socket, peer, context)
+        }
+        _ => transfer(call, peer, context),
+    };
+
+    let tuple = peer.and_then(|peer| {
+        let local = call
+            .socket
+            .as_ref()
+            .and_then(|socket| sockets::endpoint(socket.local.as_ref()));
+        sockets::tuple_text(local, Some(peer))
+    });
+
+    let res = errno("res", call.result);
+    let data = bytes("data", &call.data);
+    let fd_parameter = used_fd("fd", i64::from(call.fd), &fd);
+    let size = unsigned("size", size(kind, call));
+    let tuple = text_or_null("tuple", tuple);
+
+    // Falco's order of the parameters depends on the system call.
+    let parameters = match kind {
+        kinds::SENDMMSG => vec![res, fd_parameter, size, data, tuple],
+        _ => vec![res, data, fd_parameter, size, tuple],
+    };
+    (parameters, fd)
+}
+
+/// Builds the parameters and the descriptor of recvfrom, recvmsg and recvmmsg.
+fn receive(
+    kind: EventKind,
+    call: &Network,
+    context: &mut ParameterContext<'_>,
+) -> (Parameters, FileDescriptor) {
+    let fd = transfer(call, sockets::endpoint(call.given.as_ref()), context);
+
+    // The tuple is the source and the destination of a datagram, so TCP has none.
+    let tuple = match &fd.socket {
+        Some(socket) if socket.protocol != L4Protocol::Tcp && socket.remote.is_some() => {
+            sockets::tuple_text(socket.remote, socket.local)
+        }
+        _ => None,
+    };
+
+    let res = errno("res", call.result);
+    let data = bytes("data", &call.data);
+    let fd_parameter = used_fd("fd", i64::from(call.fd), &fd);
+    let size = unsigned("size", size(kind, call));
+    let tuple = text_or_null("tuple", tuple);
+    let control = || text_or_null("msgcontrol", None);
+
+    // Falco's order of the parameters depends on the system call.
+    let parameters = match kind {
+        kinds::RECVFROM => vec![res, data, tuple, fd_parameter, size],
+        kinds::RECVMSG => vec![res, size, data, tuple, control(), fd_parameter],
+        _ => vec![res, fd_parameter, size, data, tuple, control()],
+    };
+    (parameters, fd)
+}
+
+/// Returns the file descriptor of a TCP socket that connects with its first data.
+fn connect_and_send(
+    call: &Network,
+    socket: &SocketObject,
+    peer: Option<Endpoint>,
+    context: &mut ParameterContext<'_>,
+) -> FileDescriptor {
+    if call.result < 0 && call.result != IN_PROGRESS {
+        return transfer(call, None, context);
+    }
+
+    let state = SocketState {
+        role: Role::Client,
+        peer,
+        connected: true,
+    };
+    let name_changed = set_state(socket, state, context);
+    FileDescriptor {
+        name_changed,
+        ..sockets::descriptor(i64::from(call.fd), socket, state)
+    }
+}
+
+/// Returns the file descriptor of a socket that sends or receives. Unless the socket uses TCP, a
+/// successful call also stores `peer` as its latest peer.
+fn transfer(
+    call: &Network,
+    peer: Option<Endpoint>,
+    context: &mut ParameterContext<'_>,
+) -> FileDescriptor {
+    let number = i64::from(call.fd);
+    let Some(socket) = &call.socket else {
+        return unknown_descriptor(number);
+    };
+
+    let before = context.sockets.get_or_infer(socket);
+    let has_new_peer =
+        peer.is_some() && sockets::protocol(socket) != L4Protocol::Tcp && call.result >= 0;
+    if !has_new_peer {
+        return sockets::descriptor(number, socket, before);
+    }
+
+    // A socket whose role is not known yet counts as a client.
+    let role = if before.role == Role::Unknown {
+        Role::Client
+    } else {
+        before.role
+    };
+    let state = SocketState {
+        role,
+        peer,
+        connected: before.connected,
+    };
+    context.sockets.set(socket, state);
+    FileDescriptor {
+        name_changed: before.peer != peer,
+        ..sockets::descriptor(number, socket, state)
+    }
+}
+
+fn other(
+    kind: EventKind,
+    call: &Network,
+    context: &mut ParameterContext<'_>,
+) -> (Parameters, FileDescriptor) {
+    let fd = transfer(call, None, context);
+    let number = i64::from(call.fd);
+    let parameters = match kind {
+        kinds::SHUTDOWN => {
+            vec![
+                errno("res", call.result),
+                used_fd("fd", number, &fd),
+                choice("how", call.arguments[1], SHUTDOWN_HOW),
+            ]
+        }
+        _ => vec![errno("res", call.result), used_fd("fd", number, &fd)],
+    };
+    (parameters, fd)
+}
+
+/// Returns the requested size if it is an argument, otherwise the transferred size.
+fn size(kind: EventKind, call: &Network) -> u64 {
+    match kind {
+        kinds::SENDTO | kinds::RECVFROM => call.arguments[2],
+        _ => u64::try_from(call.result).unwrap_or(0),
+    }
+}
+
+fn text_or_empty(name: &'static str, address: Option<&Address>) -> Parameter {
+    match address.and_then(sockets::address_text) {
+        Some(address) => super::text(name, address),
+        None => empty(name),
+    }
+}

@@ -1,0 +1,146 @@
+//! Events of open, openat, openat2, creat and open_by_handle_at.
+
+use tiercel_agent_capture::kernel_event::{Open, UserPath};
+use tiercel_alert::Text;
+use tiercel_detection::event::flags::{
+    CREAT_FLAGS, FILE_FLAGS, OPENAT2_FLAGS, ppm_creat_flags, ppm_open_flags, ppm_openat2_resolve,
+};
+use tiercel_detection::event::path::is_clean;
+use tiercel_detection::event::{
+    EventKind, FdKind, FileDescriptor, Parameter, ParameterValue, Parameters, Trust, kinds,
+};
+
+use super::{
+    Built, EMPTY, ParameterContext, files, flags, hex, links, new_fd, parameter, path, plain_path,
+    unsigned,
+};
+
+/// `O_CREAT`, `O_DIRECTORY`, and the bit that distinguishes `O_TMPFILE` from the latter.
+const O_CREAT: u32 = 0o100;
+const O_DIRECTORY: u32 = 0o200_000;
+const O_TMPFILE: u32 = 0o20_000_000;
+
+/// System call number of creat.
+const CREAT: u32 = 85;
+
+/// Number of parameters of openat2, which has the most.
+const PARAMETERS_MAX: usize = 8;
+
+/// Builds the event of an open.
+pub(crate) fn open(kind: EventKind, open: &Open, context: &mut ParameterContext<'_>) -> Built {
+    let (name, raw_name) = names(kind, open, context);
+    let mut fd = FileDescriptor::named(-1, name, raw_name);
+    describe(&mut fd, open, context);
+
+    let is_certain = open.file.is_some() && !open.uncertain;
+    // The kernel reports no file for an io_uring request without completion, or if the descriptor
+    // was closed at once.
+    if open.result >= 0
+        && !is_certain
+        && let Some(file) = links::opened_file(&given(open), context)
+    {
+        files::add_aliases(&mut fd, &file, context);
+    }
+
+    Built {
+        kind,
+        result: Some(open.result),
+        parameters: parameters(kind, open, &fd),
+        fd: Some(fd),
+        trust: if is_certain {
+            Trust::Kernel
+        } else {
+            Trust::User
+        },
+    }
+}
+
+fn given(open: &Open) -> UserPath {
+    UserPath {
+        directory_fd: open.directory_fd,
+        directory: open.directory.clone(),
+        given: open.given.clone(),
+    }
+}
+
+/// Returns `fd.name` and `fd.nameraw`.
+fn names(kind: EventKind, open: &Open, context: &ParameterContext<'_>) -> (Text, Text) {
+    if kind == kinds::OPEN_BY_HANDLE_AT {
+        let name = match &open.file {
+            Some(file) => file.path.clone(),
+            None => files::absolute(&given(open), context),
+        };
+        (name, EMPTY.clone())
+    } else if is_clean(&open.given) {
+        (open.given.clone(), open.given.clone())
+    } else {
+        let name = files::absolute(&given(open), context);
+        (name, files::raw_name(&open.given))
+    }
+}
+
+/// Adds the result of the call to the descriptor.
+fn describe(fd: &mut FileDescriptor, open: &Open, context: &mut ParameterContext<'_>) {
+    if open.result >= 0 {
+        fd.number = open.result;
+        fd.kind = Some(if open.flags & O_DIRECTORY != 0 {
+            FdKind::Directory
+        } else {
+            FdKind::File
+        });
+    }
+    if let Some(file) = &open.file {
+        fd.device = file.device;
+        fd.inode = file.inode;
+        fd.generation = open.generation;
+        fd.upper_layer = file.upper_layer;
+        fd.lower_layer = file.lower_layer;
+        files::add_aliases(fd, file, context);
+    }
+    if let Some(origin) = &open.origin {
+        files::add_alias(fd, origin);
+    }
+}
+
+/// Builds the parameters of an open, in the order that Falco has for each system call.
+fn parameters(kind: EventKind, open: &Open, fd: &FileDescriptor) -> Parameters {
+    let call_flags = || open_flags(open, fd);
+    let directory = |name| files::directory_parameter(name, open.directory_fd, &open.directory);
+    let name = || path("name", &open.given, || fd.name.clone());
+
+    let mut list = Parameters::with_capacity(PARAMETERS_MAX);
+    list.push(new_fd("fd", open.result, fd));
+    match kind {
+        kinds::OPEN_BY_HANDLE_AT => list.extend([
+            directory("mountfd"),
+            call_flags(),
+            plain_path("path", &fd.name),
+        ]),
+        kinds::CREAT => list.extend([name(), mode(open)]),
+        kinds::OPEN => list.extend([name(), call_flags(), mode(open)]),
+        _ => list.extend([directory("dirfd"), name(), call_flags(), mode(open)]),
+    }
+    if kind == kinds::OPENAT2 {
+        let resolve = ppm_openat2_resolve(u64::from(open.resolve));
+        list.push(flags("resolve", resolve, OPENAT2_FLAGS));
+    }
+
+    list.extend([hex("dev", fd.device), unsigned("ino", fd.inode)]);
+    if kind == kinds::CREAT {
+        let layers = ppm_creat_flags(fd.upper_layer, fd.lower_layer);
+        list.push(flags("creat_flags", layers, CREAT_FLAGS));
+    }
+    list
+}
+
+fn open_flags(open: &Open, fd: &FileDescriptor) -> Parameter {
+    let bits = ppm_open_flags(open.flags, open.created, fd.upper_layer, fd.lower_layer);
+    flags("flags", bits, FILE_FLAGS)
+}
+
+/// Creates the parameter `mode`, which is 0 unless the call may create a file.
+fn mode(open: &Open) -> Parameter {
+    let is_used = open.syscall == CREAT || open.flags & (O_CREAT | O_TMPFILE) != 0;
+    let mode = if is_used { open.mode & 0o7777 } else { 0 };
+    parameter("mode", ParameterValue::Octal(u64::from(mode)))
+}

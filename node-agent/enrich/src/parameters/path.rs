@@ -1,0 +1,374 @@
+//! Events of system calls with one or two paths.
+
+use tiercel_agent_capture::kernel_event::{PathCall, UserPath};
+use tiercel_detection::event::flags::{
+    FCHOWNAT_FLAGS, LINKAT_FLAGS, MOUNT_FLAGS, RENAMEAT2_FLAGS, UMOUNT_FLAGS, UNLINKAT_FLAGS,
+    ppm_fchownat_flags, ppm_same_flags,
+};
+use tiercel_detection::event::{
+    EventKind, FileDescriptor, FlagTable, Parameter, ParameterValue, Parameters, Trust, kinds,
+};
+
+use super::{
+    Built, ParameterContext, errno, files, flags, hex, int, parameter, path, text, uint,
+    unknown_descriptor, unsigned, used_fd,
+};
+
+/// Builds the event of a system call with paths.
+pub(crate) fn path_call(
+    kind: EventKind,
+    call: &PathCall,
+    context: &mut ParameterContext<'_>,
+) -> Built {
+    let fd = descriptor(kind, call, context);
+    let by_descriptor = matches!(
+        kind,
+        kinds::FCHMOD | kinds::FCHOWN | kinds::FCHDIR | kinds::FTRUNCATE
+    );
+    let trust = if by_descriptor && call.file.is_some() {
+        Trust::Kernel
+    } else {
+        Trust::User
+    };
+    Built {
+        kind,
+        result: Some(call.result),
+        parameters: parameters(kind, call, fd.as_ref(), context),
+        fd,
+        trust,
+    }
+}
+
+/// Returns the `fd.*` fields of a call. As in Falco, system calls whose first argument is a file
+/// descriptor have these fields, except rename and link.
+fn descriptor(
+    kind: EventKind,
+    call: &PathCall,
+    context: &mut ParameterContext<'_>,
+) -> Option<FileDescriptor> {
+    match kind {
+        kinds::FCHMOD
+        | kinds::FCHOWN
+        | kinds::FCHDIR
+        | kinds::FTRUNCATE
+        | kinds::FSETXATTR
+        | kinds::FREMOVEXATTR => {
+            let number = i64::from(int(call.arguments[0]));
+            Some(match &call.file {
+                Some(file) => files::descriptor(number, file, context),
+                None => unknown_descriptor(number),
+            })
+        }
+        kinds::UNLINKAT | kinds::MKDIRAT | kinds::MKNODAT | kinds::FCHMODAT | kinds::FCHOWNAT => {
+            Some(files::directory_descriptor(&call.first))
+        }
+        kinds::SYMLINKAT => call.second.as_ref().map(files::directory_descriptor),
+        _ => None,
+    }
+}
+
+/// Builds the parameters of a system call that takes a path or changes a file by its descriptor.
+fn parameters(
+    kind: EventKind,
+    call: &PathCall,
+    fd: Option<&FileDescriptor>,
+    context: &ParameterContext<'_>,
+) -> Parameters {
+    match kind {
+        kinds::UNLINK
+        | kinds::UNLINKAT
+        | kinds::RMDIR
+        | kinds::TRUNCATE
+        | kinds::CHROOT
+        | kinds::CHDIR
+        | kinds::FCHDIR => one_path(kind, call, fd, context),
+        kinds::MKDIR | kinds::MKDIRAT | kinds::MKNOD | kinds::MKNODAT => {
+            creation(kind, call, context)
+        }
+        kinds::RENAME | kinds::RENAMEAT | kinds::RENAMEAT2 | kinds::LINK | kinds::LINKAT => {
+            from_to(kind, call, context)
+        }
+        kinds::SYMLINK | kinds::SYMLINKAT => symbolic_link(kind, call, context),
+        kinds::CHMOD | kinds::FCHMOD | kinds::FCHMODAT | kinds::FCHMODAT2 => {
+            permissions(kind, call, fd, context)
+        }
+        kinds::CHOWN | kinds::LCHOWN | kinds::FCHOWN | kinds::FCHOWNAT => {
+            ownership(kind, call, fd, context)
+        }
+        kinds::MOUNT | kinds::UMOUNT | kinds::UMOUNT2 | kinds::OPEN_TREE | kinds::MOVE_MOUNT => {
+            mounting(kind, call, context)
+        }
+        kinds::SETXATTR
+        | kinds::LSETXATTR
+        | kinds::FSETXATTR
+        | kinds::SETXATTRAT
+        | kinds::REMOVEXATTR
+        | kinds::LREMOVEXATTR
+        | kinds::FREMOVEXATTR => extended_attribute(call, fd, context),
+        kinds::UTIME | kinds::UTIMES | kinds::FUTIMESAT | kinds::UTIMENSAT => {
+            file_times(kind, call, context)
+        }
+        _ => Parameters::new(),
+    }
+}
+
+/// Builds the parameters of calls such as unlink and chdir, which have one path or descriptor.
+fn one_path(
+    kind: EventKind,
+    call: &PathCall,
+    fd: Option<&FileDescriptor>,
+    context: &ParameterContext<'_>,
+) -> Parameters {
+    let res = errno("res", call.result);
+    match kind {
+        kinds::CHDIR => vec![res, text("path", call.first.given.clone())],
+        kinds::FCHDIR => vec![res, descriptor_parameter("fd", fd)],
+        kinds::UNLINKAT => vec![
+            res,
+            directory("dirfd", &call.first),
+            path_parameter("name", &call.first, context),
+            same_flags("flags", call, 2, UNLINKAT_FLAGS),
+        ],
+        _ => vec![res, path_parameter("path", &call.first, context)],
+    }
+}
+
+/// Builds the parameters of mkdir, mknod and their variants with a directory argument.
+fn creation(kind: EventKind, call: &PathCall, context: &ParameterContext<'_>) -> Parameters {
+    let mut list: Parameters = vec![errno("res", call.result)];
+    let relative = kind == kinds::MKDIRAT || kind == kinds::MKNODAT;
+    if relative {
+        list.push(directory("dirfd", &call.first));
+    }
+    list.push(path_parameter("path", &call.first, context));
+
+    let mode = argument(call, if relative { 2 } else { 1 });
+    if kind == kinds::MKDIR || kind == kinds::MKDIRAT {
+        list.push(hex("mode", u64::from(mode)));
+    } else {
+        list.push(parameter("mode", ParameterValue::Mode(mode)));
+        list.push(unsigned(
+            "dev",
+            u64::from(argument(call, if relative { 3 } else { 2 })),
+        ));
+    }
+    list
+}
+
+/// Builds the parameters of rename, link and their variants, which have an old and a new path.
+fn from_to(kind: EventKind, call: &PathCall, context: &ParameterContext<'_>) -> Parameters {
+    let missing = UserPath::default();
+    let to = call.second.as_ref().unwrap_or(&missing);
+    let res = errno("res", call.result);
+    let old = path_parameter("oldpath", &call.first, context);
+    let new = path_parameter("newpath", to, context);
+
+    // linkat and renameat2 have their flags as the fifth argument.
+    let flags_position = 4;
+
+    match kind {
+        kinds::RENAME | kinds::LINK => vec![res, old, new],
+        kinds::LINKAT => vec![
+            res,
+            directory("olddir", &call.first),
+            old,
+            directory("newdir", to),
+            new,
+            same_flags("flags", call, flags_position, LINKAT_FLAGS),
+        ],
+        // The remaining calls are renameat and renameat2.
+        _ => {
+            let mut list: Parameters = vec![
+                res,
+                directory("olddirfd", &call.first),
+                old,
+                directory("newdirfd", to),
+                new,
+            ];
+            if kind == kinds::RENAMEAT2 {
+                list.push(same_flags("flags", call, flags_position, RENAMEAT2_FLAGS));
+            }
+            list
+        }
+    }
+}
+
+fn symbolic_link(kind: EventKind, call: &PathCall, context: &ParameterContext<'_>) -> Parameters {
+    let missing = UserPath::default();
+    let link = call.second.as_ref().unwrap_or(&missing);
+    let res = errno("res", call.result);
+    let target = text("target", call.first.given.clone());
+    let path = path_parameter("linkpath", link, context);
+    match kind {
+        kinds::SYMLINK => vec![res, target, path],
+        _ => vec![res, target, directory("linkdirfd", link), path],
+    }
+}
+
+/// Builds the parameters of chmod and its variants.
+fn permissions(
+    kind: EventKind,
+    call: &PathCall,
+    fd: Option<&FileDescriptor>,
+    context: &ParameterContext<'_>,
+) -> Parameters {
+    let res = errno("res", call.result);
+    let mode = |index| parameter("mode", ParameterValue::Mode(argument(call, index)));
+    match kind {
+        kinds::CHMOD => vec![
+            res,
+            path_parameter("filename", &call.first, context),
+            mode(1),
+        ],
+        kinds::FCHMOD => vec![res, descriptor_parameter("fd", fd), mode(1)],
+        _ => vec![
+            res,
+            directory("dirfd", &call.first),
+            path_parameter("filename", &call.first, context),
+            mode(2),
+        ],
+    }
+}
+
+/// Builds the parameters of chown and its variants.
+fn ownership(
+    kind: EventKind,
+    call: &PathCall,
+    fd: Option<&FileDescriptor>,
+    context: &ParameterContext<'_>,
+) -> Parameters {
+    let res = errno("res", call.result);
+
+    // Makes a parameter from the user or group ID at this position among the call's arguments.
+    let id = |name, index| unsigned(name, u64::from(argument(call, index)));
+    match kind {
+        kinds::FCHOWN => vec![
+            res,
+            descriptor_parameter("fd", fd),
+            id("uid", 1),
+            id("gid", 2),
+        ],
+        kinds::FCHOWNAT => vec![
+            res,
+            directory("dirfd", &call.first),
+            path_parameter("pathname", &call.first, context),
+            id("uid", 2),
+            id("gid", 3),
+            flags(
+                "flags",
+                ppm_fchownat_flags(call.arguments[4]),
+                FCHOWNAT_FLAGS,
+            ),
+        ],
+        _ => vec![
+            res,
+            path_parameter("path", &call.first, context),
+            id("uid", 1),
+            id("gid", 2),
+        ],
+    }
+}
+
+/// Builds the parameters of a call that sets or removes an extended attribute. Falco has none.
+fn extended_attribute(
+    call: &PathCall,
+    fd: Option<&FileDescriptor>,
+    context: &ParameterContext<'_>,
+) -> Parameters {
+    let file = match fd {
+        Some(fd) => super::plain_path("path", &fd.name),
+        None => normalised_path("path", &call.first, context),
+    };
+    vec![
+        errno("res", call.result),
+        file,
+        text("name", call.text.clone()),
+    ]
+}
+
+/// Builds the parameters of a call that sets the times of a file. Falco has none. `times` is `now`,
+/// or `given` if the program has passed times.
+fn file_times(kind: EventKind, call: &PathCall, context: &ParameterContext<'_>) -> Parameters {
+    let has_directory = matches!(kind, kinds::FUTIMESAT | kinds::UTIMENSAT);
+    let pointer = call.arguments[if has_directory { 2 } else { 1 }];
+    vec![
+        errno("res", call.result),
+        normalised_path("path", &call.first, context),
+        text("times", if pointer == 0 { "now" } else { "given" }),
+    ]
+}
+
+/// Builds the parameters of mount, umount and umount2, and of the calls with which newer tools mount:
+/// open_tree names the source of a bind mount, and move_mount its target.
+fn mounting(kind: EventKind, call: &PathCall, context: &ParameterContext<'_>) -> Parameters {
+    let res = errno("res", call.result);
+    match kind {
+        kinds::MOUNT => {
+            let missing = UserPath::default();
+            let point = call.second.as_ref().unwrap_or(&missing);
+            vec![
+                res,
+                text("dev", call.first.given.clone()),
+                path_parameter("dir", point, context),
+                text("type", call.text.clone()),
+                same_flags("flags", call, 3, MOUNT_FLAGS),
+            ]
+        }
+        // Without this flag, the call only opens the path.
+        kinds::OPEN_TREE if argument(call, 2) & libc::OPEN_TREE_CLONE == 0 => vec![res],
+        kinds::OPEN_TREE => vec![res, normalised_path("dev", &call.first, context)],
+        kinds::MOVE_MOUNT => {
+            let point = call.second.iter();
+            let point = point.map(|point| normalised_path("dir", point, context));
+            std::iter::once(res).chain(point).collect()
+        }
+        kinds::UMOUNT2 => {
+            vec![
+                res,
+                path_parameter("name", &call.first, context),
+                same_flags("flags", call, 1, UMOUNT_FLAGS),
+            ]
+        }
+        _ => vec![res, path_parameter("name", &call.first, context)],
+    }
+}
+
+fn path_parameter(
+    name: &'static str,
+    given: &UserPath,
+    context: &ParameterContext<'_>,
+) -> Parameter {
+    path(name, &given.given, || files::absolute(given, context))
+}
+
+/// Creates a parameter whose path is absolute and without `..`, however the program has passed it.
+/// An empty path stands for the file of the directory descriptor.
+fn normalised_path(
+    name: &'static str,
+    given: &UserPath,
+    context: &ParameterContext<'_>,
+) -> Parameter {
+    super::plain_path(name, &files::absolute(given, context))
+}
+
+fn argument(call: &PathCall, index: usize) -> u32 {
+    uint(call.arguments[index])
+}
+
+/// Creates a parameter for flags with the same values in Linux and in Falco.
+fn same_flags(
+    name: &'static str,
+    call: &PathCall,
+    index: usize,
+    table: &'static FlagTable,
+) -> Parameter {
+    flags(name, ppm_same_flags(call.arguments[index], table), table)
+}
+
+fn directory(name: &'static str, given: &UserPath) -> Parameter {
+    files::directory_parameter(name, given.directory_fd, &given.directory)
+}
+
+fn descriptor_parameter(name: &'static str, fd: Option<&FileDescriptor>) -> Parameter {
+    fd.map_or_else(|| super::empty(name), |fd| used_fd(name, fd.number, fd))
+}

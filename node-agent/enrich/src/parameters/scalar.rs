@@ -1,0 +1,320 @@
+//! Events of system calls with numeric arguments.
+
+use tiercel_agent_capture::kernel_event::Scalar;
+use tiercel_detection::event::flags::{
+    BPF_COMMANDS, CLONE_FLAGS, DELETE_MODULE_FLAGS, FILE_FLAGS, FINIT_MODULE_FLAGS, FSCONFIG_CMDS,
+    IO_URING_SETUP_FLAGS, MEMFD_CREATE_FLAGS, PIDFD_OPEN_FLAGS, PRCTL_OPTIONS, PTRACE_REQUESTS,
+    SIGNALS, SPLICE_FLAGS, ppm_clone_flags, ppm_delete_module_flags, ppm_descriptor_flags,
+    ppm_ptrace_request, ppm_same_flags,
+};
+use tiercel_detection::event::{EventKind, FdKind, FileDescriptor, Parameters, Trust, kinds};
+
+use super::{
+    Built, EMPTY, ParameterContext, choice, empty, errno, files, flags, hex, int, new_fd,
+    optional_fd, plain_fd, signed, text, typed_descriptor, uint, unknown_descriptor, unsigned,
+};
+
+/// `PR_SET_NAME`, the only option for which the text argument is captured.
+const PR_SET_NAME: u64 = 15;
+
+/// Builds the event of a system call with numeric arguments.
+pub(crate) fn scalar(kind: EventKind, call: &Scalar, context: &mut ParameterContext<'_>) -> Built {
+    let fd = descriptor(kind, call, context);
+    let parameters = match kind {
+        kinds::SETUID
+        | kinds::SETGID
+        | kinds::SETREUID
+        | kinds::SETREGID
+        | kinds::SETRESUID
+        | kinds::SETRESGID
+        | kinds::CAPSET
+        | kinds::SETNS
+        | kinds::UNSHARE
+        | kinds::SETSID
+        | kinds::SETPGID => identity(kind, call, fd.as_ref(), context),
+        kinds::MEMFD_CREATE
+        | kinds::BPF
+        | kinds::USERFAULTFD
+        | kinds::PIDFD_OPEN
+        | kinds::PIDFD_GETFD
+        | kinds::IO_URING_SETUP => new_descriptor(kind, call, fd.as_ref(), context),
+        _ => other(kind, call, fd.as_ref(), context),
+    };
+    Built {
+        kind,
+        result: Some(call.result),
+        parameters,
+        fd,
+        trust: Trust::Kernel,
+    }
+}
+
+/// Returns the file descriptor that the call creates or uses.
+fn descriptor(
+    kind: EventKind,
+    call: &Scalar,
+    context: &mut ParameterContext<'_>,
+) -> Option<FileDescriptor> {
+    let created_fd = |fd_kind| Some(typed_descriptor(call.result, fd_kind, EMPTY.clone()));
+    match kind {
+        kinds::MEMFD_CREATE => Some(typed_descriptor(
+            call.result,
+            FdKind::Memfd,
+            call.text.clone(),
+        )),
+        kinds::BPF => created_fd(FdKind::Bpf),
+        kinds::USERFAULTFD => created_fd(FdKind::Userfaultfd),
+        kinds::PIDFD_OPEN => created_fd(FdKind::Pidfd),
+        kinds::IO_URING_SETUP => created_fd(FdKind::IoUring),
+        kinds::PIDFD_GETFD => created_fd(FdKind::Unknown),
+        kinds::SETNS | kinds::FINIT_MODULE | kinds::SPLICE | kinds::PIDFD_SEND_SIGNAL => {
+            // The descriptor of splice is its output, the third argument. The other calls have
+            // their descriptor as the first argument.
+            let argument = if kind == kinds::SPLICE { 2 } else { 0 };
+            let number = i64::from(int(call.arguments[argument]));
+            Some(match &call.file {
+                Some(file) => files::descriptor(number, file, context),
+                None => unknown_descriptor(number),
+            })
+        }
+        _ => None,
+    }
+}
+
+/// Parameters of system calls that change credentials, namespaces or IDs.
+fn identity(
+    kind: EventKind,
+    call: &Scalar,
+    fd: Option<&FileDescriptor>,
+    context: &mut ParameterContext<'_>,
+) -> Parameters {
+    let res = errno("res", call.result);
+    let [first, second, third, ..] = call.arguments.map(uint);
+
+    // `context.user`, `context.group` and `context.pid` add the name to an ID. `ppm_clone_flags`
+    // translates the flags of Linux into Falco's.
+    match kind {
+        kinds::SETUID => vec![res, context.user("uid", first)],
+        kinds::SETGID => vec![res, context.group("gid", first)],
+        kinds::SETREUID => vec![
+            res,
+            context.user("ruid", first),
+            context.user("euid", second),
+        ],
+        kinds::SETREGID => vec![
+            res,
+            context.group("rgid", first),
+            context.group("egid", second),
+        ],
+        kinds::SETRESUID => {
+            vec![
+                res,
+                context.user("ruid", first),
+                context.user("euid", second),
+                context.user("suid", third),
+            ]
+        }
+        kinds::SETRESGID => {
+            vec![
+                res,
+                context.group("rgid", first),
+                context.group("egid", second),
+                context.group("sgid", third),
+            ]
+        }
+        kinds::CAPSET => {
+            let capabilities = context.process.capabilities;
+            vec![
+                res,
+                hex("cap_inheritable", capabilities.inheritable),
+                hex("cap_permitted", capabilities.permitted),
+                hex("cap_effective", capabilities.effective),
+            ]
+        }
+        kinds::SETNS => {
+            vec![
+                res,
+                optional_fd("fd", i64::from(int(call.arguments[0])), fd),
+                flags("nstype", ppm_clone_flags(u64::from(second)), CLONE_FLAGS),
+            ]
+        }
+        kinds::UNSHARE => vec![
+            res,
+            flags("flags", ppm_clone_flags(u64::from(first)), CLONE_FLAGS),
+        ],
+        kinds::SETSID => vec![context.pid("res", call.result)],
+        // The remaining call is setpgid.
+        _ => {
+            let [pid, group, ..] = call.arguments.map(int);
+            vec![
+                res,
+                context.pid("pid", i64::from(pid)),
+                context.pid("pgid", i64::from(group)),
+            ]
+        }
+    }
+}
+
+/// Parameters of system calls that create a file descriptor.
+fn new_descriptor(
+    kind: EventKind,
+    call: &Scalar,
+    fd: Option<&FileDescriptor>,
+    context: &ParameterContext<'_>,
+) -> Parameters {
+    let result_fd = |name| match fd {
+        Some(fd) => new_fd(name, call.result, fd),
+        None => plain_fd(name, call.result),
+    };
+    let [first, second, third, ..] = call.arguments;
+
+    // The `ppm_*` functions translate the numbers of Linux into Falco's. `empty` is a parameter of
+    // Falco whose value Tiercel does not capture.
+    match kind {
+        kinds::MEMFD_CREATE => vec![
+            result_fd("fd"),
+            text("name", call.text.clone()),
+            flags(
+                "flags",
+                ppm_same_flags(second, MEMFD_CREATE_FLAGS),
+                MEMFD_CREATE_FLAGS,
+            ),
+        ],
+        kinds::BPF => vec![
+            result_fd("fd"),
+            choice("cmd", u64::from(uint(first)), BPF_COMMANDS),
+        ],
+        kinds::USERFAULTFD => {
+            vec![
+                errno("res", call.result),
+                flags("flags", ppm_descriptor_flags(uint(first)), FILE_FLAGS),
+            ]
+        }
+        kinds::PIDFD_OPEN => {
+            const O_NONBLOCK: u64 = 0o4000;
+            // Falco's value for this flag is 1.
+            let bits = u64::from(second & O_NONBLOCK != 0);
+            vec![
+                result_fd("fd"),
+                context.pid("pid", i64::from(int(first))),
+                flags("flags", bits, PIDFD_OPEN_FLAGS),
+            ]
+        }
+        kinds::PIDFD_GETFD => vec![
+            result_fd("fd"),
+            plain_fd("pid_fd", i64::from(int(first))),
+            plain_fd("target_fd", i64::from(int(second))),
+            hex("flags", u64::from(uint(third))),
+        ],
+        // The remaining call is io_uring_setup.
+        _ => {
+            let mut list: Parameters = vec![
+                errno("res", call.result),
+                unsigned("entries", u64::from(uint(first))),
+            ];
+            list.extend(["sq_entries", "cq_entries"].map(empty));
+            list.push(flags("flags", 0, IO_URING_SETUP_FLAGS));
+            list.extend(["sq_thread_cpu", "sq_thread_idle", "features"].map(empty));
+            list
+        }
+    }
+}
+
+/// Parameters of the system calls that neither change the identity of a process nor create a file
+/// descriptor.
+fn other(
+    kind: EventKind,
+    call: &Scalar,
+    fd: Option<&FileDescriptor>,
+    context: &ParameterContext<'_>,
+) -> Parameters {
+    let res = errno("res", call.result);
+    let [first, second, third, ..] = call.arguments;
+    let signal = |argument| choice("sig", u64::from(uint(argument)), SIGNALS);
+    let pid = |name, argument| context.pid(name, i64::from(int(argument)));
+
+    // The parameters are in Falco's order, and the `ppm_*` functions translate the numbers of Linux
+    // into Falco's. `empty` is a parameter whose value Tiercel does not capture.
+    match kind {
+        kinds::PTRACE => vec![
+            res,
+            hex("addr", third),
+            hex("data", call.arguments[3]),
+            choice("request", ppm_ptrace_request(first), PTRACE_REQUESTS),
+            pid("pid", second),
+        ],
+        kinds::KILL => vec![res, pid("pid", first), signal(second)],
+        kinds::TKILL => vec![res, pid("tid", first), signal(second)],
+        kinds::TGKILL => vec![res, pid("pid", first), pid("tid", second), signal(third)],
+        kinds::INIT_MODULE => {
+            vec![
+                res,
+                empty("img"),
+                unsigned("length", second),
+                text("uargs", call.text.clone()),
+            ]
+        }
+        kinds::FINIT_MODULE => {
+            vec![
+                res,
+                optional_fd("fd", i64::from(int(first)), fd),
+                text("uargs", call.text.clone()),
+                flags(
+                    "flags",
+                    ppm_same_flags(third, FINIT_MODULE_FLAGS),
+                    FINIT_MODULE_FLAGS,
+                ),
+            ]
+        }
+        kinds::DELETE_MODULE => vec![
+            res,
+            text("name", call.text.clone()),
+            flags(
+                "flags",
+                ppm_delete_module_flags(second),
+                DELETE_MODULE_FLAGS,
+            ),
+        ],
+        kinds::PRCTL => {
+            let sets_name = first == PR_SET_NAME;
+            let number = if sets_name { 0 } else { i64::from(int(second)) };
+            vec![
+                res,
+                choice("option", first, PRCTL_OPTIONS),
+                if sets_name {
+                    text("arg2_str", call.text.clone())
+                } else {
+                    empty("arg2_str")
+                },
+                signed("arg2_int", number),
+            ]
+        }
+        kinds::SPLICE => {
+            vec![
+                res,
+                plain_fd("fd_in", i64::from(int(first))),
+                optional_fd("fd_out", i64::from(int(third)), fd),
+                unsigned("size", call.arguments[4]),
+                flags(
+                    "flags",
+                    ppm_same_flags(call.arguments[5], SPLICE_FLAGS),
+                    SPLICE_FLAGS,
+                ),
+            ]
+        }
+        kinds::FSCONFIG => vec![
+            res,
+            plain_fd("fd", i64::from(int(first))),
+            choice("cmd", u64::from(uint(second)), FSCONFIG_CMDS),
+            text("key", call.text.clone()),
+            empty("value_bytebuf"),
+            empty("value_charbuf"),
+            signed("aux", i64::from(int(call.arguments[4]))),
+        ],
+        kinds::SECCOMP => vec![res, unsigned("op", first), hex("flags", second)],
+        kinds::PROCESS_VM_READV | kinds::PROCESS_VM_WRITEV => {
+            vec![signed("res", call.result), pid("pid", first), empty("data")]
+        }
+        _ => Parameters::new(),
+    }
+}

@@ -1,0 +1,619 @@
+//! The process table: the current attributes and the ancestors of every process.
+
+mod memory_size;
+pub(super) mod privileges;
+pub(super) mod process_attributes;
+mod string_interner;
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+use rustc_hash::{FxHashMap, FxHashSet};
+use tiercel_alert::{ProcessSummary, Text};
+use tiercel_detection::event::{Container, NANOSECONDS_PER_TICK, Process};
+
+use self::memory_size::memory_size;
+use self::privileges::Privileges;
+use self::string_interner::StringInterner;
+
+/// Limit of processes; Falco's default for its thread table.
+const PROCESSES_MAX: usize = 262_144;
+
+/// Memory limit of the table: sufficient for [`PROCESSES_MAX`] processes with short command lines.
+/// Each process controls the size of its arguments and environment, of which up to 8 KiB are
+/// stored.
+const BYTES_MAX: usize = 256 << 20;
+
+/// Limit of exited processes that are kept for late events.
+const EXITED_MAX: usize = 16_384;
+
+/// Time for which an exited process is kept. Events of different CPUs can be out of order by one
+/// read of the ring buffers, a few milliseconds; the rest is a reserve for hosts that swap.
+const EXITED_KEPT_NS: u64 = 5_000_000_000;
+
+/// Limit of ancestors, so that a long chain of processes cannot exhaust memory.
+const LINEAGE_DEPTH_MAX: usize = 128;
+
+/// Limit of old processes that are checked for one without children when the table is full.
+const EVICTION_TRIES_MAX: usize = 64;
+
+/// Identifies a process: its ID can be reused, but not with the same start time.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default)]
+pub(super) struct ProcessInstance {
+    pub(super) pid: u32,
+    /// Start time in clock ticks since boot; 0 if unknown.
+    pub(super) start_ticks: u64,
+}
+
+impl ProcessInstance {
+    /// Creates the key for a process in a kernel event.
+    pub(super) fn new(pid: u32, started_boot_ns: u64) -> Self {
+        Self {
+            pid,
+            start_ticks: ticks_of(started_boot_ns),
+        }
+    }
+
+    /// Creates a key that matches any running process with this ID.
+    pub(super) fn with_unknown_start(pid: u32) -> Self {
+        Self {
+            pid,
+            start_ticks: 0,
+        }
+    }
+
+    /// Returns whether both keys can refer to the same process; an unknown start time matches any.
+    fn matches(self, other: Self) -> bool {
+        self.pid == other.pid
+            && (self.start_ticks == other.start_ticks
+                || self.start_ticks == 0
+                || other.start_ticks == 0)
+    }
+}
+
+/// Converts nanoseconds since boot to clock ticks.
+pub(super) fn ticks_of(boot_ns: u64) -> u64 {
+    boot_ns / NANOSECONDS_PER_TICK
+}
+
+/// Converts clock ticks to nanoseconds since boot.
+pub(super) fn ticks_to_boot_ns(ticks: u64) -> u64 {
+    ticks.saturating_mul(NANOSECONDS_PER_TICK)
+}
+
+/// Ancestors of a process, starting with its parent.
+pub(super) type Lineage = Arc<[Arc<Process>]>;
+
+#[derive(Debug)]
+struct Entry {
+    process: Arc<Process>,
+    start_ticks: u64,
+    parent: ProcessInstance,
+    children: FxHashSet<u32>,
+    in_scope: bool,
+    privileges: Privileges,
+    /// The cached ancestors, and the generation of the table in which they were collected.
+    lineage: Option<(u64, Lineage)>,
+    /// The memory size that is counted for this process.
+    bytes: usize,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub(super) struct TableCounters {
+    /// Processes that were evicted because the table was full.
+    pub(super) evicted: u64,
+    /// Processes whose exit was not captured: their ID was reused.
+    pub(super) replaced: u64,
+}
+
+/// All running processes, and those that have exited recently.
+#[derive(Debug)]
+pub(super) struct ProcessTable {
+    running: FxHashMap<u32, Entry>,
+    exited: FxHashMap<ProcessInstance, Entry>,
+    /// Exit times, in ascending order.
+    exits: VecDeque<(u64, ProcessInstance)>,
+    /// Running processes in the order of their insertion; may contain exited ones.
+    insertion_order: VecDeque<ProcessInstance>,
+    /// Incremented when a process with children changes; cached ancestors of earlier generations
+    /// are invalid.
+    generation: u64,
+    no_ancestors: Lineage,
+    interner: StringInterner,
+    processes_max: usize,
+    bytes_max: usize,
+    /// Memory size of all running and exited processes.
+    bytes: usize,
+    counters: TableCounters,
+}
+
+impl Default for ProcessTable {
+    fn default() -> Self {
+        Self::with_capacity(PROCESSES_MAX, BYTES_MAX)
+    }
+}
+
+impl ProcessTable {
+    /// Creates an empty table with these limits.
+    pub(super) fn with_capacity(processes_max: usize, bytes_max: usize) -> Self {
+        Self {
+            running: FxHashMap::default(),
+            exited: FxHashMap::default(),
+            exits: VecDeque::new(),
+            insertion_order: VecDeque::new(),
+            generation: 0,
+            no_ancestors: Arc::from([]),
+            interner: StringInterner::default(),
+            processes_max,
+            bytes_max,
+            bytes: 0,
+            counters: TableCounters::default(),
+        }
+    }
+
+    /// Returns the number of running processes.
+    pub(super) fn len(&self) -> usize {
+        self.running.len()
+    }
+
+    /// Returns all running processes.
+    pub(super) fn iter(&self) -> impl Iterator<Item = &Arc<Process>> {
+        self.running.values().map(|entry| &entry.process)
+    }
+
+    /// Returns the keys of all running processes.
+    pub(super) fn ids(&self) -> impl Iterator<Item = ProcessInstance> {
+        self.running.values().map(Entry::id)
+    }
+
+    /// Returns the parent of a running process.
+    pub(super) fn parent_of(&self, id: ProcessInstance) -> Option<ProcessInstance> {
+        self.running_entry(id).map(|entry| entry.parent)
+    }
+
+    pub(super) fn counters(&self) -> TableCounters {
+        self.counters
+    }
+
+    /// Returns a process that is running or has exited recently.
+    pub(super) fn get(&self, id: ProcessInstance) -> Option<&Arc<Process>> {
+        self.entry(id).map(|entry| &entry.process)
+    }
+
+    /// Returns whether the process is running, according to the events so far.
+    pub(super) fn is_running(&self, id: ProcessInstance) -> bool {
+        self.running_entry(id).is_some()
+    }
+
+    /// Returns the command name of the running process with this ID.
+    pub(super) fn name_of(&self, pid: u32) -> Option<&Text> {
+        self.running.get(&pid).map(|entry| &entry.process.name)
+    }
+
+    /// Returns whether the process is in the capture scope.
+    pub(super) fn in_scope(&self, id: ProcessInstance) -> bool {
+        self.entry(id).is_some_and(|entry| entry.in_scope)
+    }
+
+    /// Returns the privileges that the process can have acquired legitimately.
+    pub(super) fn privileges(&self, id: ProcessInstance) -> Privileges {
+        self.entry(id)
+            .map_or(Privileges::UNKNOWN, |entry| entry.privileges)
+    }
+
+    /// Sets the privileges that the process can have acquired legitimately.
+    pub(super) fn set_privileges(&mut self, id: ProcessInstance, privileges: Privileges) {
+        if let Some(entry) = running_entry_mut(&mut self.running, id) {
+            entry.privileges = privileges;
+        }
+    }
+
+    /// Resets the privileges of all processes, because an event that extended them may have been
+    /// dropped.
+    pub(super) fn reset_privileges(&mut self) {
+        for entry in self.running.values_mut() {
+            entry.privileges = Privileges::UNKNOWN;
+        }
+    }
+
+    /// Adds a process; replaces another one with the same ID.
+    pub(super) fn insert(
+        &mut self,
+        mut process: Process,
+        id: ProcessInstance,
+        parent: ProcessInstance,
+        in_scope: bool,
+        now_ns: u64,
+    ) {
+        self.interner.intern(&mut process);
+        let bytes = memory_size(&process);
+        self.make_room(bytes);
+
+        // The ID is still taken if the exit of its previous process was not captured.
+        if self.running.contains_key(&id.pid) {
+            self.counters.replaced += 1;
+            let unknown_reaper = 0;
+            self.remove(id.pid, unknown_reaper, now_ns);
+        }
+        if let Some(entry) = self.running.get_mut(&parent.pid) {
+            entry.children.insert(id.pid);
+        }
+
+        let entry = Entry {
+            process: Arc::new(process),
+            start_ticks: id.start_ticks,
+            parent,
+            children: FxHashSet::default(),
+            in_scope,
+            privileges: Privileges::UNKNOWN,
+            lineage: None,
+            bytes,
+        };
+        self.bytes += bytes;
+        self.running.insert(id.pid, entry);
+        self.insertion_order.push_back(id);
+    }
+
+    /// Changes the attributes of a running process. Events that were already built keep the
+    /// previous attributes.
+    pub(super) fn update(&mut self, id: ProcessInstance, change: impl FnOnce(&mut Process)) {
+        let Some(entry) = running_entry_mut(&mut self.running, id) else {
+            return;
+        };
+
+        let process = Arc::make_mut(&mut entry.process);
+        let place = process.place();
+        change(process);
+        if process.place() != place {
+            process.inherited_tree = None;
+        }
+
+        self.interner.intern(process);
+        let before = std::mem::replace(&mut entry.bytes, memory_size(&entry.process));
+        self.bytes = self.bytes - before + entry.bytes;
+
+        // The cached ancestors of the children contain the previous attributes.
+        if !entry.children.is_empty() {
+            self.generation += 1;
+        }
+    }
+
+    /// Updates the metadata of a container in all of its processes.
+    pub(super) fn update_container(&mut self, container: &Arc<Container>) {
+        for entry in self.running.values_mut().chain(self.exited.values_mut()) {
+            let old = entry.process.container.as_ref();
+            if old.is_some_and(|old| old.full_id == container.full_id) {
+                Arc::make_mut(&mut entry.process).container = Some(container.clone());
+            }
+        }
+        self.generation += 1;
+    }
+
+    /// Moves a running process to another parent.
+    pub(super) fn set_parent(&mut self, id: ProcessInstance, parent: ProcessInstance) {
+        let Some(entry) = running_entry_mut(&mut self.running, id) else {
+            return;
+        };
+        let before = std::mem::replace(&mut entry.parent, parent);
+        if before == parent {
+            return;
+        }
+
+        // The cached ancestors of the process and of its descendants are now wrong.
+        entry.lineage = None;
+        let has_children = !entry.children.is_empty();
+        if has_children {
+            self.generation += 1;
+        }
+
+        if let Some(entry) = self.running.get_mut(&before.pid) {
+            entry.children.remove(&id.pid);
+        }
+        if let Some(entry) = self.running.get_mut(&parent.pid) {
+            entry.children.insert(id.pid);
+        }
+    }
+
+    /// Marks a process as exited. `reaper` is the new parent of its children, as determined by the
+    /// kernel.
+    pub(super) fn exit(&mut self, id: ProcessInstance, reaper: u32, now_ns: u64) {
+        if self.is_running(id) {
+            self.remove(id.pid, reaper, now_ns);
+        }
+    }
+
+    /// Removes processes that exited longer ago than [`EXITED_KEPT_NS`], or exceed [`EXITED_MAX`].
+    pub(super) fn expire(&mut self, now_ns: u64) {
+        while let Some((at_ns, _)) = self.exits.front().copied() {
+            if now_ns.saturating_sub(at_ns) < EXITED_KEPT_NS && self.exits.len() <= EXITED_MAX {
+                break;
+            }
+            self.remove_exited();
+        }
+    }
+
+    /// Removes the process that exited first; returns `false` if there is none.
+    fn remove_exited(&mut self) -> bool {
+        let Some((_, id)) = self.exits.pop_front() else {
+            return false;
+        };
+        self.bytes -= self.exited.remove(&id).map_or(0, |entry| entry.bytes);
+        true
+    }
+
+    /// Returns the ancestors of a process, from its parent to the init process of the host.
+    pub(super) fn lineage(&mut self, id: ProcessInstance) -> Lineage {
+        let Some(entry) = self.entry(id) else {
+            return self.no_ancestors.clone();
+        };
+        if let Some((generation, lineage)) = &entry.lineage
+            && *generation == self.generation
+        {
+            return lineage.clone();
+        }
+
+        let lineage = self.ancestors_of(id.pid, entry.parent);
+        let generation = self.generation;
+        if let Some(entry) = self.entry_mut(id) {
+            entry.lineage = Some((generation, lineage.clone()));
+        }
+        lineage
+    }
+
+    /// Collects `parent` and its ancestors. Stops at a loop or at [`LINEAGE_DEPTH_MAX`].
+    fn ancestors_of(&self, child: u32, parent: ProcessInstance) -> Lineage {
+        let mut ancestors: Vec<Arc<Process>> = Vec::new();
+        let mut seen = child;
+        let mut next = parent;
+
+        while let Some(entry) = self.entry(next) {
+            let looped = next.pid == seen
+                || ancestors
+                    .iter()
+                    .any(|ancestor| ancestor.key.pid == next.pid);
+            if looped || ancestors.len() == LINEAGE_DEPTH_MAX {
+                break;
+            }
+            ancestors.push(entry.process.clone());
+            seen = next.pid;
+            next = entry.parent;
+        }
+
+        if ancestors.is_empty() {
+            self.no_ancestors.clone()
+        } else {
+            ancestors.into()
+        }
+    }
+
+    fn running_entry(&self, id: ProcessInstance) -> Option<&Entry> {
+        let entry = self.running.get(&id.pid)?;
+        entry.id().matches(id).then_some(entry)
+    }
+
+    fn entry(&self, id: ProcessInstance) -> Option<&Entry> {
+        self.running_entry(id).or_else(|| self.exited.get(&id))
+    }
+
+    fn entry_mut(&mut self, id: ProcessInstance) -> Option<&mut Entry> {
+        match self.running.get_mut(&id.pid) {
+            Some(entry) if entry.id().matches(id) => Some(entry),
+            _ => self.exited.get_mut(&id),
+        }
+    }
+
+    /// Moves a process from the running to the exited processes, and its children to `reaper`.
+    fn remove(&mut self, pid: u32, reaper: u32, now_ns: u64) {
+        let Some(mut entry) = self.running.remove(&pid) else {
+            return;
+        };
+        if let Some(parent) = self.running.get_mut(&entry.parent.pid) {
+            parent.children.remove(&pid);
+        }
+
+        let children = std::mem::take(&mut entry.children);
+        if !children.is_empty() {
+            let exited = entry
+                .process
+                .summarise(&self.ancestors_of(pid, entry.parent));
+            self.reparent(children, reaper, &exited.into());
+        }
+
+        let id = entry.id();
+        self.exits.push_back((now_ns, id));
+        let previous = self.exited.insert(id, entry);
+        self.bytes -= previous.map_or(0, |entry| entry.bytes);
+        self.expire(now_ns);
+    }
+
+    /// Makes `reaper` the parent of the children of an exited process. `exited` describes that
+    /// process and its ancestors, and is stored in each child that has not been orphaned before.
+    fn reparent(&mut self, children: FxHashSet<u32>, reaper: u32, exited: &Arc<[ProcessSummary]>) {
+        self.generation += 1;
+        let parent = match self.running.get(&reaper) {
+            Some(entry) => entry.id(),
+            None => ProcessInstance::with_unknown_start(reaper),
+        };
+
+        for pid in &children {
+            if let Some(child) = self.running.get_mut(pid) {
+                child.parent = parent;
+                let process = Arc::make_mut(&mut child.process);
+                process.parent_pid = i64::from(reaper);
+                if process.exited_ancestors.is_empty() {
+                    process.exited_ancestors = exited.clone();
+                    let before = std::mem::replace(&mut child.bytes, memory_size(process));
+                    self.bytes = self.bytes - before + child.bytes;
+                }
+            }
+        }
+
+        if let Some(entry) = self.running.get_mut(&reaper) {
+            entry.children.extend(children);
+        }
+    }
+
+    /// Makes room in a full table. Exited processes are removed first, then running ones.
+    fn make_room(&mut self, bytes: usize) {
+        // Exited processes stay in `insertion_order` until they far outnumber the running ones.
+        if self.insertion_order.len() > 2 * self.running.len() + EXITED_MAX {
+            let running = &self.running;
+            self.insertion_order
+                .retain(|id| running.get(&id.pid).is_some_and(|entry| entry.id() == *id));
+        }
+
+        while self.running.len() + self.exited.len() >= self.processes_max
+            || self.bytes + bytes > self.bytes_max
+        {
+            if !self.remove_exited() && !self.evict_oldest() {
+                return;
+            }
+        }
+    }
+
+    /// Evicts the oldest running process, if possible one without children. Returns `false` if no
+    /// process is running. If the evicted process causes another event, it is read from `/proc`.
+    fn evict_oldest(&mut self) -> bool {
+        let mut tries = 0;
+        while let Some(oldest) = self.insertion_order.pop_front() {
+            // The queue can still contain processes that have exited.
+            let entry = self.running.get(&oldest.pid);
+            let Some(entry) = entry.filter(|entry| entry.id() == oldest) else {
+                continue;
+            };
+
+            tries += 1;
+            if !entry.children.is_empty() && tries < EVICTION_TRIES_MAX {
+                self.insertion_order.push_back(oldest);
+                continue;
+            }
+
+            self.counters.evicted += 1;
+            self.evict(oldest.pid);
+            return true;
+        }
+        false
+    }
+
+    fn evict(&mut self, pid: u32) {
+        let Some(entry) = self.running.remove(&pid) else {
+            return;
+        };
+        self.bytes -= entry.bytes;
+        if let Some(parent) = self.running.get_mut(&entry.parent.pid) {
+            parent.children.remove(&pid);
+        }
+        self.generation += 1;
+    }
+}
+
+/// Returns the entry of a running process. It takes only the map, so that the caller can change
+/// other fields of the table while it has the entry.
+fn running_entry_mut(
+    running: &mut FxHashMap<u32, Entry>,
+    id: ProcessInstance,
+) -> Option<&mut Entry> {
+    let entry = running.get_mut(&id.pid)?;
+    entry.id().matches(id).then_some(entry)
+}
+
+impl Entry {
+    fn id(&self) -> ProcessInstance {
+        ProcessInstance {
+            pid: self.process.key.pid,
+            start_ticks: self.start_ticks,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Applies `steps` to an empty table: `N` starts the process N, and `-N` ends it. Then checks
+    /// that the table has exactly the `running` and `exited` processes, and the right memory size.
+    #[track_caller]
+    fn check(
+        processes_max: usize,
+        bytes_max: usize,
+        steps: &[i64],
+        running: &[u32],
+        exited: &[u32],
+    ) {
+        let mut table = ProcessTable::with_capacity(processes_max, bytes_max);
+        let in_scope = true;
+        let reaper_pid = 1;
+        let now_ns = 0;
+        for step in steps {
+            let pid = u32::try_from(step.unsigned_abs()).unwrap();
+            let id = ProcessInstance {
+                pid,
+                start_ticks: pid.into(),
+            };
+            if *step > 0 {
+                let key = tiercel_detection::event::ProcessKey {
+                    pid,
+                    started_boot_ns: ticks_to_boot_ns(id.start_ticks),
+                };
+                table.insert(
+                    Process {
+                        key,
+                        ..Process::default()
+                    },
+                    id,
+                    ProcessInstance::default(),
+                    in_scope,
+                    now_ns,
+                );
+            } else {
+                table.exit(id, reaper_pid, now_ns);
+            }
+        }
+
+        // The start time of each process equals its ID, here and above.
+        let are_known = |pids: &[u32], is_running: bool| {
+            pids.iter().all(|pid| {
+                let id = ProcessInstance {
+                    pid: *pid,
+                    start_ticks: (*pid).into(),
+                };
+                table.get(id).is_some() && table.is_running(id) == is_running
+            })
+        };
+        assert!(
+            are_known(running, true) && are_known(exited, false),
+            "{table:?}"
+        );
+        assert_eq!(
+            (table.running.len(), table.exited.len()),
+            (running.len(), exited.len()),
+            "{table:?}"
+        );
+        let bytes = table
+            .running
+            .values()
+            .chain(table.exited.values())
+            .map(|entry| entry.bytes)
+            .sum::<usize>();
+        assert_eq!(table.bytes, bytes);
+    }
+
+    #[test]
+    fn exited_processes_are_removed_before_running_ones() {
+        check(3, usize::MAX, &[1, 2, 3, -2, 4], &[1, 3, 4], &[]);
+        check(3, usize::MAX, &[1, 2, -1, -2, 4], &[4], &[1, 2]);
+        check(3, usize::MAX, &[1, 2, -1, -2, 4, 5], &[4, 5], &[2]);
+    }
+
+    #[test]
+    fn oldest_running_process_is_evicted() {
+        check(3, usize::MAX, &[1, 2, 3, 4, 5], &[3, 4, 5], &[]);
+    }
+
+    #[test]
+    fn memory_limit_is_independent_of_process_limit() {
+        let one = memory_size(&Process::default());
+        check(100, 2 * one, &[1, 2, -1, 3], &[2, 3], &[]);
+        check(100, 2 * one, &[1, 2, 3], &[2, 3], &[]);
+    }
+}

@@ -1,0 +1,215 @@
+//! Fills the attributes of a `Process` from `/proc`, from a task identity, or from an exec.
+
+use std::sync::Arc;
+
+use tiercel_agent_capture::kernel_event::{Exec, KernelEvent, TaskIdentity};
+use tiercel_agent_host::host_files::{MOUNT_NAMESPACE, NET_NAMESPACE, PID_NAMESPACE};
+use tiercel_alert::{Text, Timestamp};
+use tiercel_detection::event::path::with_trailing_slash;
+use tiercel_detection::event::{Capabilities, Container, Process, ProcessKey, User};
+
+use super::ticks_to_boot_ns;
+use crate::accounts::{AccountScope, Accounts};
+use crate::host::ScannedProcess;
+use crate::origin;
+
+/// User, group and audit user of a process.
+#[derive(Debug, Clone)]
+pub(crate) struct AccountNames {
+    user: Arc<User>,
+    group: Arc<User>,
+    login_user: Arc<User>,
+}
+
+impl AccountNames {
+    /// Looks up a user, a group and an audit user by their IDs.
+    pub(crate) fn find(
+        accounts: &Accounts,
+        scope: &AccountScope,
+        [user, group, login_user]: [u32; 3],
+    ) -> Self {
+        Self {
+            user: accounts.user(scope, user),
+            group: accounts.group(scope, group),
+            login_user: accounts.user(scope, login_user),
+        }
+    }
+
+    /// Sets the user, the group and the audit user of a process.
+    pub(crate) fn apply(self, process: &mut Process) {
+        origin::set_login_user(process, self.login_user);
+        process.user = self.user;
+        process.group = self.group;
+    }
+}
+
+/// Returns a process that is known only from the header of a record.
+pub(crate) fn unknown(kernel_event: &KernelEvent, boot_offset_ns: u64) -> Process {
+    let key = ProcessKey {
+        pid: kernel_event.pid,
+        started_boot_ns: kernel_event.started_boot_ns,
+    };
+    let mut process = Process {
+        key,
+        ..Process::unknown(kernel_event.pid)
+    };
+    process.pid = i64::from(kernel_event.pid);
+    process.started_at = timestamp(kernel_event.started_boot_ns, boot_offset_ns);
+    process
+}
+
+/// Returns a process whose attributes are yet to be filled.
+pub(crate) fn created(key: ProcessKey, boot_offset_ns: u64) -> Process {
+    Process {
+        key,
+        pid: i64::from(key.pid),
+        started_at: timestamp(key.started_boot_ns, boot_offset_ns),
+        ..Process::default()
+    }
+}
+
+/// Returns a process with the attributes read from `/proc`.
+pub(crate) fn scanned(
+    found: &ScannedProcess,
+    names: AccountNames,
+    container: Option<Arc<Container>>,
+    boot_offset_ns: u64,
+) -> Process {
+    let key = ProcessKey {
+        pid: found.pid,
+        started_boot_ns: ticks_to_boot_ns(found.start_ticks),
+    };
+    let mut process = created(key, boot_offset_ns);
+    process.parent_pid = i64::from(found.parent_pid);
+    process.virtual_pid = i64::from(found.virtual_pid);
+    process.session_id = i64::from(found.session_id);
+    process.group_id = i64::from(found.group_id);
+    process.virtual_group_id = i64::from(found.virtual_group_id);
+    process.tty = found.tty;
+
+    process.exe_path = found.exe_path.clone();
+    process.cwd = with_trailing_slash(&found.cwd).into();
+    process.environment = Arc::from(found.environment.as_slice());
+    process.capabilities = capabilities(found.capabilities);
+    process.exe_inode = found.exe_inode;
+    process.exe_changed_at = Timestamp(found.exe_changed_ns);
+    process.exe_modified_at = Timestamp(found.exe_modified_ns);
+    process.exe_writable = found.exe_writable;
+    process.exe_from_memfd = found.exe_path.starts_with("/memfd:");
+
+    process.pid_namespace_started_at =
+        timestamp_or_zero(found.pid_namespace_started_boot_ns, boot_offset_ns);
+    process.pid_namespace = found.namespaces[PID_NAMESPACE];
+    process.mount_namespace = found.namespaces[MOUNT_NAMESPACE];
+    process.net_namespace = found.namespaces[NET_NAMESPACE];
+    process.cgroup = found.cgroup.clone();
+    process.container = container;
+
+    names.apply(&mut process);
+    apply_arguments(&mut process, &found.arguments);
+    set_name(&mut process, &found.name);
+
+    // `/proc` does not show which path was passed to the exec.
+    let executed_path = "";
+    process.script = process.find_script(executed_path);
+    process
+}
+
+/// Sets the attributes of a task, except users, groups and the command name.
+pub(crate) fn apply_task(process: &mut Process, task: &TaskIdentity, boot_offset_ns: u64) {
+    process.pid = i64::from(process.key.pid);
+    process.parent_pid = i64::from(task.parent_pid);
+    process.virtual_pid = i64::from(task.virtual_pid);
+    process.session_id = i64::from(task.session_id);
+    process.group_id = i64::from(task.group_id);
+    process.virtual_group_id = i64::from(task.virtual_group_id);
+    process.tty = task.tty;
+    process.capabilities = capabilities(task.capabilities);
+    process.started_at = timestamp(process.key.started_boot_ns, boot_offset_ns);
+    process.pid_namespace_started_at =
+        timestamp_or_zero(task.pid_namespace_started_boot_ns, boot_offset_ns);
+    process.pid_namespace = task.namespaces[PID_NAMESPACE];
+    process.mount_namespace = task.namespaces[MOUNT_NAMESPACE];
+    process.net_namespace = task.namespaces[NET_NAMESPACE];
+    process.cgroup = task.cgroup.clone();
+}
+
+/// Sets the attributes of an executed program.
+pub(crate) fn apply_exec(process: &mut Process, exec: &Exec) {
+    process.exe_path = exec
+        .exe_path
+        .strip_suffix(" (deleted)")
+        .map_or_else(|| exec.exe_path.clone(), Text::from);
+    // If no environment is captured, no new list is allocated.
+    if !(process.environment.is_empty() && exec.environment.is_empty()) {
+        process.environment = Arc::from(exec.environment.as_slice());
+    }
+    process.cwd = with_trailing_slash(&exec.cwd).into();
+
+    process.exe_inode = exec.exe_inode;
+    process.exe_device = exec.exe_device;
+    process.exe_generation = exec.exe_generation;
+    process.exe_changed_at = Timestamp(exec.exe_changed_ns);
+    process.exe_modified_at = Timestamp(exec.exe_modified_ns);
+    process.exe_writable = exec.exe_writable;
+    process.exe_upper_layer = exec.exe_upper_layer;
+    process.exe_lower_layer = exec.exe_lower_layer;
+    process.exe_from_memfd = exec.exe_from_memfd;
+    process.exe_deleted = exec.exe_links == 0;
+
+    apply_arguments(process, &exec.arguments);
+    set_name(process, &exec.task.name);
+    process.script = process.find_script(&exec.filename);
+    process.exec_count = process.exec_count.saturating_add(1);
+}
+
+/// Sets the command name, which has at most 15 bytes, and the command line, which starts with it.
+pub(crate) fn set_name(process: &mut Process, name: &Text) {
+    if !name.is_empty() {
+        process.name = name.clone();
+    }
+    process.command_line = match &*process.arguments_text {
+        "" => process.name.clone(),
+        arguments => format!("{} {arguments}", process.name).into(),
+    };
+}
+
+/// Returns the thread ID in the PID namespace of the process; -1 if it is unknown.
+pub(crate) fn virtual_thread_id(process: &Process, kernel_event: &KernelEvent) -> i64 {
+    let is_main_thread = kernel_event.tid == kernel_event.pid;
+    let has_host_ids = process.virtual_pid == i64::from(kernel_event.pid);
+    if is_main_thread {
+        process.virtual_pid
+    } else if has_host_ids {
+        i64::from(kernel_event.tid)
+    } else {
+        -1
+    }
+}
+
+fn apply_arguments(process: &mut Process, arguments: &[Text]) {
+    process.exe = arguments.first().cloned().unwrap_or_else(|| "".into());
+    let rest = arguments.get(1..).unwrap_or_default();
+    process.arguments = Arc::from(rest);
+    process.arguments_text = rest.join(" ").into();
+}
+
+fn capabilities([permitted, effective, inheritable]: [u64; 3]) -> Capabilities {
+    Capabilities {
+        permitted,
+        effective,
+        inheritable,
+    }
+}
+
+fn timestamp(boot_ns: u64, boot_offset_ns: u64) -> Timestamp {
+    Timestamp(boot_offset_ns.saturating_add(boot_ns))
+}
+
+fn timestamp_or_zero(boot_ns: u64, boot_offset_ns: u64) -> Timestamp {
+    if boot_ns == 0 {
+        Timestamp::default()
+    } else {
+        timestamp(boot_ns, boot_offset_ns)
+    }
+}

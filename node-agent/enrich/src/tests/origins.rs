@@ -1,0 +1,467 @@
+//! The fields `origin.*`: where an origin begins, and that an intruder cannot choose one.
+
+use tiercel_agent_capture::kernel_event::{
+    Address, KernelEvent, KernelEventData, OpenDescriptors, SocketObject,
+};
+use tiercel_alert::Text;
+use tiercel_detection::OutputContext;
+use tiercel_detection::event::Event;
+use tiercel_detection::field::{EventView, FieldId, FieldRef, Fields as _};
+
+use super::test_host::{TestHost, exec, exit, fork, open, snapshot, task_of};
+use crate::{Enricher, Options, ScannedProcess};
+
+const ROOT: u32 = 0;
+const ALICE: u32 = 1000;
+const NO_LOGIN: u32 = u32::MAX;
+
+/// A process of a test, with the attributes that the kernel reports in its next event.
+#[derive(Debug, Clone, Copy)]
+struct Task {
+    pid: u32,
+    parent: u32,
+    uid: u32,
+    login_uid: u32,
+    cgroup: &'static str,
+}
+
+const INIT: Task = Task {
+    pid: 1,
+    parent: 0,
+    uid: ROOT,
+    login_uid: NO_LOGIN,
+    cgroup: "/init.scope",
+};
+
+impl Task {
+    fn with_user(self, uid: u32) -> Self {
+        Self { uid, ..self }
+    }
+
+    fn with_login(self, login_uid: u32) -> Self {
+        Self { login_uid, ..self }
+    }
+
+    fn in_cgroup(self, cgroup: &'static str) -> Self {
+        Self { cgroup, ..self }
+    }
+
+    /// Makes a fork or an exec event report these attributes.
+    fn apply(self, mut event: KernelEvent) -> KernelEvent {
+        event.uid = self.uid;
+        let task = task_of(&mut event);
+        task.uid = self.uid;
+        task.login_uid = self.login_uid;
+        task.cgroup = self.cgroup.into();
+        event
+    }
+}
+
+/// An SSH login: the process that serves the connection, and the shell.
+struct Login {
+    server: Task,
+    shell: Task,
+}
+
+struct Node {
+    enricher: Enricher,
+    last_pid: u32,
+}
+
+impl Node {
+    fn new() -> Self {
+        Self::with_processes(&TestHost::default(), Vec::new())
+    }
+
+    /// Starts the agent on a node where these processes are already running.
+    fn with_processes(host: &TestHost, processes: Vec<ScannedProcess>) -> Self {
+        host.edit(|data| data.units.push("backup.timer".into()));
+        let mut snapshot = snapshot();
+        snapshot.processes.extend(processes);
+        Self {
+            enricher: Enricher::new(&snapshot, Box::new(host.clone()), Options::default()),
+            last_pid: 1000,
+        }
+    }
+
+    fn fork(&mut self, parent: Task) -> Task {
+        self.last_pid += 1;
+        let child = Task {
+            pid: self.last_pid,
+            parent: parent.pid,
+            ..parent
+        };
+        self.enricher
+            .handle(&child.apply(fork(parent.pid, child.pid, "child")));
+        child
+    }
+
+    /// Executes a program. `client` is the peer of the socket that is its standard input.
+    fn exec_with(&mut self, task: Task, command: &[&str], client: Option<&str>) -> Task {
+        let mut event = task.apply(exec(task.pid, task.parent, "program"));
+        let KernelEventData::Exec(exec) = &mut event.data else {
+            unreachable!()
+        };
+        exec.exe_path = command[0].into();
+        exec.arguments = command.iter().copied().map(Text::from).collect();
+
+        // The client uses a low port, which makes it look like the server of the connection.
+        let socket = client.map(|client| SocketObject {
+            family: 2,
+            local: Some(Address::Ip([10, 0, 0, 1].into(), 50022)),
+            remote: Some(Address::Ip(client.parse().unwrap(), 21)),
+            ..SocketObject::default()
+        });
+        exec.descriptors = Some(Box::new(OpenDescriptors {
+            sockets: [socket, None, None],
+            ..OpenDescriptors::default()
+        }));
+
+        self.enricher.handle(&event);
+        task
+    }
+
+    /// Executes a program that is setuid root.
+    fn exec_setuid(&mut self, task: Task, program: &str) -> Task {
+        let task = task.with_user(ROOT);
+        let mut event = task.apply(exec(task.pid, task.parent, "program"));
+        let KernelEventData::Exec(exec) = &mut event.data else {
+            unreachable!()
+        };
+        exec.exe_path = program.into();
+        exec.exe_privileged = true;
+
+        self.enricher.handle(&event);
+        task
+    }
+
+    fn exec(&mut self, task: Task, command: &[&str]) -> Task {
+        self.exec_with(task, command, None)
+    }
+
+    fn run(&mut self, parent: Task, command: &[&str]) -> Task {
+        let child = self.fork(parent);
+        self.exec(child, command)
+    }
+
+    /// Starts a service in the way of systemd 255 and later.
+    fn start(&mut self, cgroup: &'static str, command: &[&str]) -> Task {
+        let executor = self.run(INIT, &["/usr/lib/systemd/systemd-executor"]);
+        self.exec(executor.in_cgroup(cgroup), command)
+    }
+
+    fn log_in(&mut self, address: &str) -> Login {
+        let listener = self.start("/system.slice/ssh.service", &["/usr/sbin/sshd"]);
+        let server = self.fork(listener);
+        self.exec_with(server, &["/usr/lib/openssh/sshd-session"], Some(address));
+
+        // Helpers of the authentication run before the login user is set.
+        let helper = self.run(server, &["/usr/sbin/unix_chkpwd"]);
+        assert_eq!(self.origin(helper), "service | ssh.service");
+        self.run(
+            server.with_user(65534),
+            &["/usr/bin/sss_ssh_authorizedkeys"],
+        );
+
+        let session = self.fork(server.with_login(ALICE));
+        let shell = self.run(session.with_user(ALICE), &["/usr/bin/bash"]);
+        Login { server, shell }
+    }
+
+    fn run_cron_job(&mut self, user: u32, command: &[&str]) -> Task {
+        let cron = self.start("/system.slice/cron.service", &["/usr/sbin/cron"]);
+        let session = self.fork(cron);
+        let job = self.fork(session.with_login(user));
+        self.exec(job.with_user(user), command)
+    }
+
+    /// Returns kind, user, address, name and entry of the origin. Missing fields are left out.
+    fn origin(&mut self, task: Task) -> String {
+        let mut event = open(task.pid, "/etc/shadow");
+        event.uid = task.uid;
+        describe(&self.enricher.handle(&event).unwrap())
+    }
+}
+
+fn describe(event: &Event) -> String {
+    let context = OutputContext::new("web-1".into(), jiff::tz::TimeZone::UTC);
+    let view = EventView::new(event, &context);
+    let fields = [
+        FieldId::OriginKind,
+        FieldId::OriginUser,
+        FieldId::OriginAddress,
+        FieldId::OriginName,
+        FieldId::OriginEntry,
+    ];
+
+    let texts: Vec<String> = fields
+        .into_iter()
+        .filter_map(|id| view.value(&FieldRef::plain(id)))
+        .map(|value| String::from_utf8_lossy(value.as_bytes().unwrap()).into_owned())
+        .collect();
+    texts.join(" | ")
+}
+
+#[test]
+fn login_keeps_its_origin_whatever_its_processes_do() {
+    const LOGIN: &str = "login | alice | 192.0.2.7";
+    let mut node = Node::new();
+    let shell = node.log_in("192.0.2.7").shell;
+    assert_eq!(node.origin(shell), LOGIN);
+
+    // A daemon whose parent has exited, in a cgroup with the name of a service.
+    let parent = node.fork(shell);
+    let mut daemon = node.fork(parent);
+    node.enricher.handle(&exit(parent.pid, INIT.pid));
+    daemon.parent = INIT.pid;
+    let daemon = node.exec(
+        daemon.in_cgroup("/system.slice/backup.service"),
+        &["/usr/bin/tar"],
+    );
+    assert_eq!(node.origin(daemon), LOGIN);
+
+    // Even with sudo, neither a scheduler nor a copy of sshd nor another login user changes it.
+    let root = node.run(shell.with_user(ROOT), &["/usr/bin/bash"]);
+    for program in ["/usr/sbin/cron", "/tmp/sshd", "/tmp/tmux"] {
+        let launcher = node.fork(root);
+        node.exec_with(launcher, &[program], Some("192.0.2.1"));
+        let command = node.run(
+            launcher.with_login(ROOT),
+            &["/usr/bin/dash", "-c", "backup"],
+        );
+        assert_eq!(node.origin(command), LOGIN, "{program}");
+    }
+
+    // Without sudo, the real sshd does not change it either.
+    let server = node.fork(shell);
+    node.exec_with(server, &["/usr/sbin/sshd"], Some("192.0.2.1"));
+    let command = node.run(server, &["/usr/bin/bash"]);
+    assert_eq!(node.origin(command), LOGIN);
+}
+
+#[test]
+fn ssh_server_that_was_restarted_in_a_login_has_logins_of_its_own() {
+    let mut node = Node::new();
+    let shell = node.log_in("192.0.2.7").shell;
+    let listener = node.run(shell.with_user(ROOT), &["/usr/sbin/sshd"]);
+
+    let server = node.fork(listener);
+    node.exec_with(server, &["/usr/sbin/sshd"], Some("198.51.100.9"));
+    let intruder = node.run(server.with_user(ALICE), &["/usr/bin/bash"]);
+
+    assert_eq!(node.origin(intruder), "login | alice | 198.51.100.9");
+}
+
+#[test]
+fn each_run_of_a_cron_job_has_the_same_origin() {
+    let mut node = Node::new();
+    for _ in 0..2 {
+        let shell = node.run_cron_job(ALICE, &["/usr/bin/dash", "-c", "backup /etc"]);
+        let tar = node.run(shell, &["/usr/bin/tar"]);
+        assert_eq!(node.origin(tar), "job | alice | backup /etc");
+    }
+
+    let other_shell = node.run_cron_job(ALICE, &["/tmp/sh", "-c", "backup /etc"]);
+    assert_eq!(
+        node.origin(other_shell),
+        "job | alice | /tmp/sh -c backup /etc"
+    );
+}
+
+#[test]
+fn process_whose_fork_was_not_captured_gets_its_origin_even_if_it_has_exited() {
+    let mut node = Node::new();
+    let login = node.log_in("192.0.2.7").shell;
+    let job = node.run_cron_job(ROOT, &["/usr/bin/dash", "-c", "backup"]);
+
+    for (pid, parent) in [(5_000, login), (5_001, job.with_login(ROOT))] {
+        // The first event of the process is no exec, and `/proc` does not have the process.
+        let child = Task {
+            pid,
+            parent: parent.pid,
+            ..parent
+        };
+        assert_eq!(node.origin(child), "");
+
+        node.exec(child, &["/usr/bin/cat"]);
+        assert_eq!(node.origin(child), node.origin(parent));
+    }
+}
+
+#[test]
+fn setuid_program_does_not_make_an_origin_that_of_root() {
+    let mut node = Node::new();
+    node.log_in("192.0.2.7");
+
+    // A crontab names `su` as its shell.
+    let cron = node.start("/system.slice/cron.service", &["/usr/sbin/cron"]);
+    let job = node.fork(cron.with_user(ALICE));
+    let job = node.exec_setuid(job, "/usr/bin/su");
+    assert!(node.origin(job).starts_with("job | alice | /usr/bin/su"));
+
+    let server = node.start("/system.slice/nginx.service", &["/usr/sbin/nginx"]);
+    let worker = node.fork(server.with_user(ALICE));
+    let screen = node.exec_setuid(worker, "/usr/bin/screen");
+    assert_eq!(node.origin(screen), "login | alice | 192.0.2.7 | screen");
+}
+
+#[test]
+fn logins_from_loopback_addresses_push_no_other_out_of_a_shared_session() {
+    let mut node = Node::new();
+    let shell = node.log_in("198.51.100.30").shell;
+    let tmux = node.run(shell, &["/usr/bin/tmux"]);
+    for number in 10..40 {
+        node.log_in(&format!("127.0.0.{number}"));
+    }
+
+    let origin = node.origin(tmux);
+    assert!(
+        origin.starts_with("login | alice | 198.51.100.30, 127.0.0.10, "),
+        "{origin}"
+    );
+    assert!(origin.contains(", 127.0.0.21, ... #"), "{origin}");
+}
+
+#[test]
+fn long_commands_are_shortened_and_stay_different() {
+    let mut node = Node::new();
+    let [first, second] = ["a", "b"].map(|end| {
+        let command = "é".repeat(300) + end;
+        let job = node.run_cron_job(ROOT, &["/usr/bin/dash", "-c", &command]);
+        node.origin(job)
+    });
+
+    assert_ne!(first, second);
+    assert!(first.strip_prefix("job | root | é").unwrap().len() < 200);
+}
+
+#[test]
+fn unit_is_a_service_unless_it_has_a_timer() {
+    let mut node = Node::new();
+    for (cgroup, expected) in [
+        ("/system.slice/nginx.service", "service | nginx.service"),
+        ("/system.slice/backup.service", "job | root | backup.timer"),
+        (
+            "/system.slice/a.service/backup.service",
+            "service | a.service",
+        ),
+        ("/user.slice/session-c4.scope", "login | root | session c4"),
+        ("/", "service | program"),
+    ] {
+        let process = node.start(cgroup, &["/usr/bin/program"]);
+        assert_eq!(node.origin(process), expected);
+    }
+}
+
+#[test]
+fn entry_is_the_first_program_that_the_server_starts() {
+    const ORIGIN: &str = "service | apache2.service | CGI program lookup";
+    let mut node = Node::new();
+    let script = node.start("/system.slice/apache2.service", &["/usr/bin/dash"]);
+    let server = node.run(script, &["/usr/sbin/apache2"]);
+    assert_eq!(node.origin(server), "service | apache2.service");
+
+    let worker = node.fork(server.with_user(33));
+    let cgi = node.run(worker, &["/usr/bin/perl", "/usr/lib/cgi-bin/lookup"]);
+    let shell = node.run(cgi, &["/usr/bin/dash", "-c", "id"]);
+    assert_eq!(node.origin(shell), ORIGIN);
+
+    // The kernel lets the web shell choose a login user, which does not make it a login.
+    let disguised = node.run(shell.with_login(ALICE), &["/usr/bin/id"]);
+    assert_eq!(node.origin(disguised), ORIGIN);
+}
+
+#[test]
+fn shared_sessions_name_the_logins_that_are_open() {
+    let mut node = Node::new();
+    let first = node.log_in("192.0.2.7");
+    let tmux = node.run(first.shell, &["/usr/bin/tmux"]);
+    let pane = node.run(tmux, &["/usr/bin/bash"]);
+    assert_eq!(node.origin(pane), "login | alice | 192.0.2.7 | tmux");
+
+    let second = node.log_in("192.0.2.10");
+    assert_eq!(
+        node.origin(pane),
+        "login | alice | 192.0.2.10, 192.0.2.7 | tmux"
+    );
+
+    node.enricher.handle(&exit(first.server.pid, INIT.pid));
+    assert_eq!(node.origin(pane), "login | alice | 192.0.2.10 | tmux");
+
+    // A login can also type into the screen of a job, and start units of its own.
+    let job = node.run_cron_job(ALICE, &["/usr/bin/dash", "-c", "screen -dm"]);
+    let screen = node.run(job, &["/usr/bin/screen-4.9.1"]);
+    assert_eq!(node.origin(screen), "login | alice | 192.0.2.10 | screen");
+
+    let executor = node.run(INIT, &["/usr/lib/systemd/systemd-executor"]);
+    let manager = executor.with_login(ALICE).with_user(ALICE);
+    let manager = manager.in_cgroup("/user.slice/user-1000.slice/user@1000.service/init.scope");
+    node.exec(manager, &["/usr/lib/systemd/systemd", "--user"]);
+    let unit = node.run(manager, &["/usr/bin/tar"]);
+    assert_eq!(
+        node.origin(unit),
+        "login | alice | 192.0.2.10 | systemd --user"
+    );
+
+    node.enricher.handle(&exit(second.server.pid, INIT.pid));
+    assert_eq!(node.origin(pane), "login | alice | tmux");
+}
+
+#[test]
+fn processes_that_are_older_than_the_agent_have_origins() {
+    const SESSION: &str = "/user.slice/user-1000.slice/session-12.scope";
+    let task = |pid, parent| Task {
+        pid,
+        parent,
+        ..INIT
+    };
+    let listener = task(200, 1).in_cgroup("/system.slice/ssh.service");
+    let server = task(201, 200).with_login(ALICE).in_cgroup(SESSION);
+    let in_login = |pid, parent| Task {
+        pid,
+        parent,
+        ..server.with_user(ALICE)
+    };
+    let rows = [
+        (listener, "/usr/sbin/sshd", "service | ssh.service"),
+        (
+            server,
+            "/usr/lib/openssh/sshd-session",
+            "login | alice | 192.0.2.7",
+        ),
+        (
+            in_login(202, 201),
+            "/usr/bin/bash",
+            "login | alice | 192.0.2.7",
+        ),
+        (
+            in_login(203, 1),
+            "/usr/bin/tmux",
+            "login | alice | 192.0.2.7 | tmux",
+        ),
+        (
+            in_login(204, 1),
+            "/usr/bin/sleep",
+            "login | alice | session 12",
+        ),
+    ];
+
+    let host = TestHost::default();
+    host.edit(|data| data.ssh_clients.insert(server.pid, [192, 0, 2, 7].into()));
+    let template = snapshot().processes.remove(0);
+    let processes = rows.iter().map(|(task, exe_path, _)| ScannedProcess {
+        pid: task.pid,
+        parent_pid: task.parent,
+        start_ticks: task.pid.into(),
+        exe_path: (*exe_path).into(),
+        uid: task.uid,
+        login_uid: task.login_uid,
+        cgroup: task.cgroup.into(),
+        ..template.clone()
+    });
+    let mut node = Node::with_processes(&host, processes.collect());
+
+    for (task, exe_path, expected) in rows {
+        assert_eq!(node.origin(task), expected, "{exe_path}");
+    }
+}

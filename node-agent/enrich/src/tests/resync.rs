@@ -1,0 +1,151 @@
+//! Resynchronisation of the process table after dropped events.
+
+use expect_test::{Expect, expect};
+use tiercel_agent_capture::KernelEvent;
+
+use super::test_host::*;
+use crate::{Enricher, RunningProcess, RunningProcesses, ScannedProcess};
+
+/// Builds a process list from (PID, parent PID, inode of the executable).
+fn running(at_ns: u64, processes: &[(u32, u32, u64)]) -> RunningProcesses {
+    let process = |&(pid, parent_pid, exe_inode): &(u32, u32, u64)| RunningProcess {
+        pid,
+        start_ticks: u64::from(pid),
+        parent_pid,
+        exe_inode,
+    };
+    RunningProcesses {
+        from_ns: at_ns,
+        until_ns: at_ns,
+        processes: processes.iter().map(process).collect(),
+    }
+}
+
+/// Compares the process table after a resynchronisation. The shell 100 forks the processes in
+/// `before`. Then events are dropped, and the host reports `listed` as its running processes. The
+/// processes in `ended` exit while the resynchronisation is in progress.
+#[track_caller]
+fn check(before: &[u32], ended: &[u32], listed: &RunningProcesses, expected: Expect) {
+    let host = TestHost::default();
+    let mut enricher = enricher(&host);
+    for child in before {
+        enricher.handle(&fork(100, *child, "bash"));
+    }
+
+    // Each listed process can also be looked up in the fake `/proc`. Its program is named after the
+    // inode of the executable, so that a snapshot shows which program the table has.
+    for process in &listed.processes {
+        let found = ScannedProcess {
+            pid: process.pid,
+            start_ticks: process.start_ticks,
+            parent_pid: process.parent_pid,
+            exe_inode: process.exe_inode,
+            exe_path: format!("/usr/bin/{}", process.exe_inode).into(),
+            ..snapshot().processes[0].clone()
+        };
+        host.edit(|data| data.processes.insert(process.pid, found));
+    }
+    host.edit(|data| data.running = Some(listed.clone()));
+
+    // The first report says that no event is missing so far, and the second that events were
+    // dropped.
+    enricher.report_drops(false);
+    enricher.report_drops(true);
+    for pid in ended {
+        let reaper_pid = 1;
+        enricher.handle(&exit(*pid, reaper_pid));
+    }
+
+    // The events so far were at second 10. Each later event advances the resynchronisation by one
+    // step, and ten steps are enough to finish it.
+    let later = KernelEvent {
+        boot_ns: 12 * SECOND_NS,
+        ..open(100, "/x")
+    };
+    (0..10).for_each(|_| drop(enricher.handle(&later)));
+    expected.assert_eq(&show(&enricher));
+}
+
+fn show(enricher: &Enricher) -> String {
+    let mut rows: Vec<_> = enricher
+        .processes()
+        .map(|process| (process.pid, process.parent_pid, process.exe_path.clone()))
+        .collect();
+    rows.sort();
+    let rows: String = rows
+        .iter()
+        .map(|(pid, parent, exe)| format!("{pid} < {parent} {exe}\n"))
+        .collect();
+    let counts = enricher
+        .counters()
+        .corrections
+        .by_kind()
+        .map(|(kind, count)| format!("{kind} {count}"));
+    format!("{rows}{}\n", counts.join(", "))
+}
+
+const BEFORE: u64 = 9 * SECOND_NS;
+
+#[test]
+fn missed_starts_and_exits_are_corrected() {
+    check(
+        &[200],
+        &[],
+        &running(BEFORE, &[(1, 0, 0), (100, 1, 0), (300, 100, 3)]),
+        expect![[r#"
+        1 < 0 /usr/sbin/init
+        100 < 1 /usr/bin/bash
+        300 < 100 /usr/bin/3
+        birth 1, end 1, parent 0, program 0
+    "#]],
+    );
+}
+
+#[test]
+fn missed_execs_and_new_parents_are_corrected() {
+    let listed = running(
+        BEFORE,
+        &[(1, 0, 0), (100, 1, 0), (200, 100, 7), (300, 200, 0)],
+    );
+    check(
+        &[200, 300],
+        &[],
+        &listed,
+        expect![[r#"
+        1 < 0 /usr/sbin/init
+        100 < 1 /usr/bin/bash
+        200 < 100 /usr/bin/7
+        300 < 200 /usr/bin/bash
+        birth 0, end 0, parent 1, program 1
+    "#]],
+    );
+}
+
+#[test]
+fn a_newer_process_list_is_applied_after_older_events() {
+    check(
+        &[200],
+        &[],
+        &running(13 * SECOND_NS, &[(1, 0, 0)]),
+        expect![[r#"
+        1 < 0 /usr/sbin/init
+        100 < 1 /usr/bin/bash
+        200 < 100 /usr/bin/bash
+        birth 0, end 0, parent 0, program 0
+    "#]],
+    );
+}
+
+#[test]
+fn processes_that_exited_after_the_listing_are_not_restored() {
+    check(
+        &[200],
+        &[200],
+        &running(10 * SECOND_NS, &[(1, 0, 0), (100, 1, 0), (200, 100, 0)]),
+        expect![[r#"
+        1 < 0 /usr/sbin/init
+        100 < 1 /usr/bin/bash
+        birth 0, end 0, parent 0, program 0
+    "#]],
+    );
+}

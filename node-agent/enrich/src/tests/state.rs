@@ -1,0 +1,811 @@
+//! Tracking of processes, ancestors, users and containers.
+
+use expect_test::{Expect, expect};
+use tiercel_agent_capture::kernel_event::{
+    CgroupChange, KernelEvent, KernelEventData, PathCall, Scalar, UserPath,
+};
+use tiercel_agent_host::host_files::{INITIAL_PID_NAMESPACE, PID_NAMESPACE};
+use tiercel_detection::event::{KindSet, kinds};
+
+use super::test_host::*;
+use crate::containers::{ContainerDetails, ContainerUpdate, RuntimeContainer};
+use crate::{AccountTables, Enricher, Host, HostChange, Options, ScannedProcess};
+
+/// Runs a script and prints the process and its ancestors for each line that ends with `?`.
+///
+/// `fork PARENT CHILD`, `exec PID PARENT COMMAND...`, `exit PID REAPER`, `chdir PID PATH`,
+/// `setuid PID UID`, `open PID`.
+#[track_caller]
+fn check(script: &str, expected: Expect) {
+    let host = TestHost::default();
+    let mut enricher = enricher(&host);
+    let mut shown = String::new();
+    for line in script
+        .lines()
+        .map(str::trim)
+        .filter(|line| !line.is_empty())
+    {
+        let (line, show) = line
+            .strip_suffix('?')
+            .map_or((line, false), |line| (line.trim_end(), true));
+        let event = enricher.handle(&event_of(line));
+        if show {
+            shown.push_str(&describe(event.as_ref()));
+        }
+    }
+    expected.assert_eq(&shown);
+}
+
+fn event_of(line: &str) -> KernelEvent {
+    let words: Vec<&str> = line.split(' ').collect();
+    let number = |index: usize| words[index].parse::<u32>().unwrap();
+    match words[0] {
+        "fork" => fork(number(1), number(2), "bash"),
+        "exec" => exec(number(1), number(2), &words[3..].join(" ")),
+        "exit" => exit(number(1), number(2)),
+        "open" => open(number(1), "/etc/hostname"),
+        "chdir" => chdir(number(1), words[2]),
+        "setuid" => setuid(number(1), number(2)),
+        other => panic!("unknown command {other}"),
+    }
+}
+
+fn chdir(pid: u32, path: &str) -> KernelEvent {
+    let first = UserPath {
+        directory_fd: -100,
+        given: path.into(),
+        ..UserPath::default()
+    };
+    kernel_event(
+        pid,
+        KernelEventData::Path(PathCall {
+            syscall: 80,
+            first,
+            ..PathCall::default()
+        }),
+    )
+}
+
+fn setuid(pid: u32, uid: u32) -> KernelEvent {
+    let mut changed = task(pid, 100, "renamed");
+    changed.uid = uid;
+    let call = Scalar {
+        syscall: 105,
+        arguments: [u64::from(uid), 0, 0, 0, 0, 0],
+        task: Some(Box::new(changed)),
+        ..Scalar::default()
+    };
+    KernelEvent {
+        uid,
+        ..kernel_event(pid, KernelEventData::Scalar(call))
+    }
+}
+
+fn describe(event: Option<&tiercel_detection::Event>) -> String {
+    let Some(event) = event else {
+        return "-\n".to_owned();
+    };
+    let process = &event.process;
+    let lineage: Vec<_> = event
+        .lineage
+        .iter()
+        .map(|ancestor| format!("{}({})", ancestor.name, ancestor.pid))
+        .collect();
+    format!(
+        "{}: {}({}) [{}] exe={} cwd={} user={} parent={} < {}\n",
+        event.kind.name(),
+        process.name,
+        process.pid,
+        process.command_line,
+        process.exe_path,
+        process.cwd,
+        process.user.name,
+        process.parent_pid,
+        lineage.join(" < ")
+    )
+}
+
+#[test]
+fn children_inherit_the_program_until_exec() {
+    check(
+        "
+        fork 100 200 ?
+        open 200 ?
+        exec 200 100 cat /etc/shadow ?
+        exit 200 1 ?
+        ",
+        expect![[r#"
+            clone: bash(100) [bash /root/run.sh] exe=/usr/bin/bash cwd=/root/ user=root parent=1 < init(1)
+            openat: bash(200) [bash /root/run.sh] exe=/usr/bin/bash cwd=/root/ user=root parent=100 < bash(100) < init(1)
+            execve: cat(200) [cat /etc/shadow] exe=/usr/bin/cat cwd=/root/ user=root parent=100 < bash(100) < init(1)
+            procexit: cat(200) [cat /etc/shadow] exe=/usr/bin/cat cwd=/root/ user=root parent=100 < bash(100) < init(1)
+        "#]],
+    );
+}
+
+#[test]
+fn orphans_are_reparented() {
+    check(
+        "
+        fork 100 200
+        fork 200 300
+        open 300 ?
+        exit 200 1
+        open 300 ?
+        ",
+        expect![[r#"
+            openat: bash(300) [bash /root/run.sh] exe=/usr/bin/bash cwd=/root/ user=root parent=200 < bash(200) < bash(100) < init(1)
+            openat: bash(300) [bash /root/run.sh] exe=/usr/bin/bash cwd=/root/ user=root parent=1 < init(1)
+        "#]],
+    );
+}
+
+/// Checks who started process 400 according to its alerts, after these events.
+#[track_caller]
+fn check_started_by(script: &str, expected: &str) {
+    let mut enricher = enricher(&TestHost::default());
+    script
+        .split(", ")
+        .for_each(|line| drop(enricher.handle(&event_of(line))));
+    let event = enricher.handle(&open(400, "/x")).unwrap();
+    let started_by = event.process.summarise(&event.lineage);
+    let shown: Vec<_> = started_by
+        .iter()
+        .map(|process| format!("{}({})", process.command_line, process.pid))
+        .collect();
+    assert_eq!(shown.join(" < "), expected, "{script}");
+}
+
+#[test]
+fn alerts_contain_exited_ancestors() {
+    check_started_by(
+        "fork 100 200, exec 200 100 sudo x, fork 200 400, exec 400 200 x",
+        "x(400) < sudo x(200) < bash /root/run.sh(100) < init(1)",
+    );
+    let daemon = "fork 100 200, exec 200 100 sudo x, fork 200 300, exec 300 200 a, fork 300 400, exec 400 300 x";
+    let ancestors = "a(300) < sudo x(200) < bash /root/run.sh(100) < init(1)";
+    for exits in [
+        "exit 300 1",
+        "exit 200 1, exit 300 1",
+        "exit 300 200, exit 200 1",
+    ] {
+        check_started_by(
+            &format!("{daemon}, {exits}"),
+            &format!("x(400) < {ancestors}"),
+        );
+    }
+    // The children of an orphan were started by the orphan.
+    let child = "fork 100 200, exec 200 100 a, fork 200 300, exec 300 200 b, exit 200 1, fork 300 400, exec 400 300 x";
+    check_started_by(
+        child,
+        "x(400) < b(300) < a(200) < bash /root/run.sh(100) < init(1)",
+    );
+}
+
+#[test]
+fn ancestors_follow_an_exec_of_the_parent() {
+    check(
+        "
+        fork 100 200
+        open 200 ?
+        exec 100 1 python3 -c pass
+        open 200 ?
+        ",
+        expect![[r#"
+            openat: bash(200) [bash /root/run.sh] exe=/usr/bin/bash cwd=/root/ user=root parent=100 < bash(100) < init(1)
+            openat: bash(200) [bash /root/run.sh] exe=/usr/bin/bash cwd=/root/ user=root parent=100 < python3(100) < init(1)
+        "#]],
+    );
+}
+
+#[test]
+fn events_after_the_exit_still_have_their_process() {
+    check(
+        "
+        fork 100 200
+        exec 200 100 cat /etc/shadow
+        exit 200 1
+        open 200 ?
+        ",
+        expect![[r#"
+            openat: cat(200) [cat /etc/shadow] exe=/usr/bin/cat cwd=/root/ user=root parent=100 < bash(100) < init(1)
+        "#]],
+    );
+}
+
+#[test]
+fn chdir_and_setuid_update_the_process() {
+    check(
+        "
+        chdir 100 ../tmp/x
+        open 100 ?
+        setuid 100 1000 ?
+        chdir 100 y ?
+        ",
+        expect![[r#"
+            openat: bash(100) [bash /root/run.sh] exe=/usr/bin/bash cwd=/tmp/x/ user=root parent=1 < init(1)
+            setuid: bash(100) [bash /root/run.sh] exe=/usr/bin/bash cwd=/tmp/x/ user=alice parent=100 < init(1)
+            chdir: bash(100) [bash /root/run.sh] exe=/usr/bin/bash cwd=/tmp/x/y/ user=root parent=100 < init(1)
+        "#]],
+    );
+}
+
+#[test]
+fn untracked_processes_are_looked_up_once() {
+    let host = TestHost::default();
+    let mut enricher = enricher(&host);
+
+    // Process 500 runs on the host as a child of the shell 100, but is not in the process table.
+    let found = ScannedProcess {
+        pid: 500,
+        start_ticks: 500,
+        parent_pid: 100,
+        name: "late".into(),
+        ..snapshot().processes[0].clone()
+    };
+    host.edit(|data| data.processes.insert(500, found));
+
+    // Its first event causes a lookup, which finds its name. Its two ancestors are the shell and
+    // init.
+    let event = enricher.handle(&open(500, "/x")).unwrap();
+    assert_eq!((&*event.process.name, event.lineage.len()), ("late", 2));
+
+    // Its second event causes no further lookup.
+    enricher.handle(&open(500, "/x")).unwrap();
+    assert_eq!(
+        host.queries()
+            .iter()
+            .filter(|query| *query == "process 500")
+            .count(),
+        1
+    );
+    assert_eq!(
+        (
+            enricher.counters().lookups,
+            enricher.counters().lookups_failed
+        ),
+        (1, 0)
+    );
+}
+
+#[test]
+fn unknown_processes_keep_the_ids_from_the_kernel() {
+    let host = TestHost::default();
+    let mut enricher = enricher(&host);
+    let event = enricher
+        .handle(&KernelEvent {
+            uid: 1000,
+            gid: 1000,
+            ..open(600, "/x")
+        })
+        .unwrap();
+    assert_eq!(
+        (
+            &*event.process.name,
+            event.process.pid,
+            &*event.process.user.name
+        ),
+        ("<NA>", 600, "alice")
+    );
+    assert!(event.lineage.is_empty());
+    enricher.handle(&open(600, "/y"));
+    assert_eq!(enricher.counters().lookups, 1, "failed lookups are cached");
+    assert_eq!(enricher.counters().lookups_failed, 1);
+}
+
+#[test]
+fn reused_pids_are_distinct_processes() {
+    let host = TestHost::default();
+    let mut enricher = enricher(&host);
+    enricher.handle(&fork(100, 200, "bash"));
+    let mut second = exec(200, 100, "ls /");
+    second.started_boot_ns = started(900);
+    let event = enricher.handle(&second).unwrap();
+    assert_eq!(event.process.key.started_boot_ns, started(900));
+    assert_eq!(enricher.counters().processes_replaced, 1);
+    let first = enricher.handle(&open(200, "/x")).unwrap();
+    assert_eq!(
+        &*first.process.name, "bash",
+        "a late event still belongs to the first process"
+    );
+}
+
+#[test]
+fn process_lookups_are_rate_limited() {
+    let host = TestHost::default();
+    let mut enricher = enricher(&host);
+    for pid in 10_000..11_000 {
+        let event = enricher.handle(&open(pid, "/x")).unwrap();
+        assert_eq!(
+            (&*event.process.name, &*event.process.user.name),
+            ("<NA>", "root")
+        );
+    }
+    let counters = enricher.counters();
+    assert_eq!(
+        (counters.lookups, counters.lookups_rate_limited),
+        (100, 900)
+    );
+    assert_eq!(counters.unknown_processes, 900);
+}
+
+#[test]
+fn threads_share_the_state_of_their_process() {
+    let host = TestHost::default();
+    let mut enricher = enricher(&host);
+    let mut thread = fork(100, 100, "bash");
+    let KernelEventData::Fork(fork) = &mut thread.data else {
+        unreachable!()
+    };
+    fork.child_tid = 101;
+    let event = enricher.handle(&thread).unwrap();
+    assert_eq!(event.result, Some(101));
+    let event = enricher
+        .handle(&KernelEvent {
+            tid: 101,
+            ..open(100, "/x")
+        })
+        .unwrap();
+    assert_eq!(
+        (event.thread_id, event.virtual_thread_id, event.process.pid),
+        (101, 101, 100)
+    );
+    assert_eq!(enricher.counters().processes, 2);
+}
+
+#[test]
+fn only_processes_of_the_configured_tree_have_events() {
+    let host = TestHost::default();
+    let mut enricher = enricher_with(
+        &host,
+        Options {
+            process_tree: Some(200),
+            ..Options::default()
+        },
+    );
+    assert!(enricher.handle(&open(100, "/x")).is_none());
+    assert!(enricher.handle(&fork(100, 200, "bash")).is_none());
+    assert!(enricher.handle(&open(200, "/x")).is_some());
+    enricher.handle(&fork(200, 300, "bash"));
+    enricher.handle(&exit(200, 1));
+    let event = enricher
+        .handle(&open(300, "/x"))
+        .expect("orphans stay in the tree");
+    assert_eq!(event.lineage.len(), 1);
+}
+
+#[test]
+fn event_kinds_without_rules_only_update_the_state() {
+    let host = TestHost::default();
+    let event_kinds = [kinds::OPENAT].into_iter().collect::<KindSet>();
+    let mut enricher = enricher_with(
+        &host,
+        Options {
+            event_kinds,
+            ..Options::default()
+        },
+    );
+    assert!(enricher.handle(&chdir(100, "/tmp")).is_none());
+    assert_eq!(
+        &*enricher.handle(&open(100, "x")).unwrap().fd.unwrap().name,
+        "/tmp/x"
+    );
+    enricher.set_event_kinds(KindSet::EMPTY);
+    assert!(enricher.handle(&open(100, "x")).is_none());
+}
+
+#[test]
+fn changed_accounts_are_reloaded() {
+    let host = TestHost::default();
+    let mut enricher = enricher(&host);
+    let accounts = AccountTables {
+        users: vec![account(1000, "bob")],
+        groups: Vec::new(),
+    };
+
+    // This first event makes the enricher check the host for changes, so the next check is due only
+    // a second later.
+    enricher.handle(&open(100, "/x"));
+
+    // The host renames user 1000 from alice to bob, and its boot time changes to 5 ns.
+    host.edit(|data| {
+        data.change = Some(HostChange {
+            boot_offset_ns: 5,
+            accounts: Some(accounts),
+        })
+    });
+    let early = enricher.handle(&setuid(100, 1000)).unwrap();
+    assert_eq!(
+        &*early.process.user.name, "alice",
+        "the files are checked once per second"
+    );
+
+    // The earlier events were at second 10. An event at second 12 sees both changes. The time of an
+    // event is the boot time plus `boot_ns`.
+    let mut late = KernelEvent {
+        boot_ns: 12 * SECOND_NS,
+        ..exec(300, 100, "id")
+    };
+    task_of(&mut late).uid = 1000;
+    let event = enricher.handle(&late).unwrap();
+    assert_eq!(
+        (&*event.process.user.name, event.time.0),
+        ("bob", 12 * SECOND_NS + 5)
+    );
+}
+
+fn in_container(mut kernel_event: KernelEvent, cgroup: &str) -> KernelEvent {
+    let task = task_of(&mut kernel_event);
+    task.cgroup = cgroup.into();
+    task.namespaces = CONTAINER_NAMESPACES;
+    task.virtual_pid = 1;
+    kernel_event
+}
+
+#[test]
+fn container_users_are_read_after_the_first_exec() {
+    const ID: &str = "3ad7b26ded6d8e7b23da7d48fe889434573036c27ae5a74837233de441c3601e";
+    let host = TestHost::default();
+    let mut enricher = enricher(&host);
+
+    // The root directory of process 200 has the accounts of the container, where user 1000 is
+    // `app`.
+    host.edit(|data| {
+        let users = vec![account(0, "root"), account(1000, "app")];
+        data.accounts.insert(
+            200,
+            AccountTables {
+                users,
+                groups: Vec::new(),
+            },
+        );
+    });
+
+    // The runtime has forked process 200 into the container, but has not executed a program yet.
+    // The process runs as user 1000. `in_container` gives an event the cgroup and the namespaces of
+    // a container.
+    let cgroup = format!("/system.slice/docker-{ID}.scope");
+    let mut early = in_container(fork(100, 200, "runc"), &cgroup);
+    task_of(&mut early).uid = 1000;
+    enricher.handle(&early);
+    let event = enricher
+        .handle(&KernelEvent {
+            uid: 1000,
+            ..open(200, "/x")
+        })
+        .unwrap();
+    assert_eq!(
+        &*event.process.user.name, "<NA>",
+        "before the first exec, the root directory may be that of the host"
+    );
+
+    // The exec makes the names of the container known, even without metadata from a runtime. The
+    // process still has group 0, which is `root` even without an entry.
+    let mut entry = in_container(exec(200, 100, "sh"), &cgroup);
+    task_of(&mut entry).uid = 1000;
+    let event = enricher.handle(&entry).unwrap();
+    let container = event.process.container.as_ref().unwrap();
+    assert_eq!(
+        (&*container.id, &*container.full_id, &*container.engine),
+        ("3ad7b26ded6d", ID, "docker")
+    );
+    assert_eq!((&container.name, container.privileged), (&None, None));
+    assert_eq!(
+        (&*event.process.user.name, &*event.process.group.name),
+        ("app", "root")
+    );
+
+    // Further execs do not read the accounts each time.
+    (0..10).for_each(|_| drop(enricher.handle(&entry)));
+    let reads = host
+        .queries()
+        .iter()
+        .filter(|query| query.starts_with("accounts"))
+        .count();
+    assert!(
+        reads <= 2,
+        "they are read again at most once per second, not {reads} times"
+    );
+    assert_eq!(enricher.counters().containers, 1);
+}
+
+const CONTAINER_ID: &str = "3ad7b26ded6d8e7b23da7d48fe889434573036c27ae5a74837233de441c3601e";
+
+fn container_of(enricher: &mut Enricher, kernel_event: &KernelEvent) -> Option<String> {
+    let event = enricher.handle(kernel_event).unwrap();
+    event
+        .process
+        .container
+        .as_ref()
+        .map(|container| container.id.to_string())
+}
+
+#[test]
+fn host_processes_in_a_container_cgroup_have_no_container() {
+    let mut enricher = enricher(&TestHost::default());
+    let mut spoofed = exec(200, 100, "sh");
+    task_of(&mut spoofed).cgroup = format!("/docker/{CONTAINER_ID}").into();
+    task_of(&mut spoofed).namespaces = HOST_NAMESPACES;
+    assert_eq!(container_of(&mut enricher, &spoofed), None);
+    assert_eq!(enricher.container_counts().0.spoofed, 1);
+}
+
+#[test]
+fn processes_that_leave_the_cgroup_or_namespaces_keep_their_container() {
+    let mut enricher = enricher(&TestHost::default());
+    let cgroup = format!("/docker/{CONTAINER_ID}");
+    let inside = in_container(exec(200, 100, "sh"), &cgroup);
+    assert_eq!(
+        container_of(&mut enricher, &inside).as_deref(),
+        Some("3ad7b26ded6d")
+    );
+    let deep = in_container(exec(200, 100, "sh"), "/a/b/c/d");
+    assert_eq!(
+        container_of(&mut enricher, &deep).as_deref(),
+        Some("3ad7b26ded6d"),
+        "the path is truncated at its start"
+    );
+    let mut escaped = in_container(exec(200, 100, "sh"), &cgroup);
+    task_of(&mut escaped).namespaces = HOST_NAMESPACES;
+    assert_eq!(
+        container_of(&mut enricher, &escaped).as_deref(),
+        Some("3ad7b26ded6d"),
+        "nsenter does not change the cgroup"
+    );
+    let counts = enricher.container_counts().0;
+    assert_eq!((counts.outside_cgroup, counts.spoofed), (1, 0));
+}
+
+#[test]
+fn metadata_is_added_to_pending_and_later_events() {
+    let host = TestHost::default();
+    host.edit(|data| data.has_runtimes = true);
+    let mut enricher = enricher(&host);
+
+    // Two events of a new container cause one request to the runtime, and wait for the answer.
+    // `in_container` gives an event the cgroup and the namespaces of a container, and the fake host
+    // records each request as `runtime ENGINE ID`.
+    let entry = in_container(exec(200, 100, "sh"), &format!("/docker/{CONTAINER_ID}"));
+    let mut pending = enricher.handle(&entry).unwrap();
+    enricher.handle(&entry).unwrap();
+    assert_eq!(
+        host.queries()
+            .iter()
+            .filter(|query| query.starts_with("runtime docker"))
+            .count(),
+        1
+    );
+    assert!(enricher.awaits_metadata(&pending));
+
+    // The runtime answers with complete metadata, in which the container is named `web`.
+    let is_partial = false;
+    publish(&host, "web", is_partial);
+    enricher.update_containers();
+    assert!(!enricher.awaits_metadata(&pending));
+    enricher.complete(&mut pending);
+
+    // Both the event that has waited and a later event of the same process have that name.
+    let late = enricher.handle(&open(200, "/x")).unwrap();
+    for event in [&pending, &late] {
+        assert_eq!(
+            event.process.container.as_ref().unwrap().name.as_deref(),
+            Some("web")
+        );
+    }
+}
+
+fn cgroup(path: &str, created: bool) -> KernelEvent {
+    kernel_event(
+        100,
+        KernelEventData::Cgroup(CgroupChange {
+            id: 7,
+            path: path.into(),
+            created,
+        }),
+    )
+}
+
+fn publish(host: &TestHost, name: &str, is_partial: bool) {
+    let details = ContainerDetails {
+        engine: "docker".into(),
+        name: name.into(),
+        ..ContainerDetails::default()
+    };
+    let update = ContainerUpdate {
+        id: CONTAINER_ID.into(),
+        details: Some(Box::new(details)),
+        is_partial,
+    };
+    host.edit(|data| data.updates.push(update));
+}
+
+#[test]
+fn metadata_is_requested_when_the_cgroup_is_created() {
+    let host = TestHost::default();
+    host.edit(|data| data.has_runtimes = true);
+    let mut enricher = enricher(&host);
+
+    // Counts the requests for metadata that the fake host has received.
+    let requests = || {
+        host.queries()
+            .iter()
+            .filter(|query| query.starts_with("runtime docker"))
+            .count()
+    };
+
+    // Creating the container's cgroups produces no event for the rules, and only one metadata
+    // request for all of them.
+    let path = format!("/docker/{CONTAINER_ID}");
+    let created = true;
+    assert!(enricher.handle(&cgroup(&path, created)).is_none());
+    // cgroup v1 has one hierarchy for each controller.
+    enricher.handle(&cgroup(&path, created));
+    enricher.handle(&cgroup(&format!("{path}/init.scope"), created));
+    assert_eq!(
+        (requests(), enricher.container_counts().0.prefetched),
+        (1, 1)
+    );
+
+    // Partial metadata arrives before the first process of the container starts. `publish` makes
+    // the runtime answer with this name of the container.
+    let is_partial = true;
+    publish(&host, "web", is_partial);
+    enricher.update_containers();
+    let entry = in_container(exec(200, 100, "sh"), &path);
+    let first = enricher.handle(&entry).unwrap();
+    assert!(
+        !enricher.awaits_metadata(&first),
+        "partial metadata is enough for the first event"
+    );
+    assert_eq!(
+        first.process.container.as_ref().unwrap().name.as_deref(),
+        Some("web")
+    );
+
+    // The complete metadata, here with another name, replaces the partial metadata.
+    let is_partial = false;
+    publish(&host, "web-with-address", is_partial);
+    enricher.update_containers();
+    let next = enricher.handle(&open(200, "/x")).unwrap();
+    assert_eq!(
+        next.process.container.as_ref().unwrap().name.as_deref(),
+        Some("web-with-address")
+    );
+}
+
+#[test]
+fn restarted_containers_are_requested_again_and_stopped_ones_evicted() {
+    let host = TestHost::default();
+    host.edit(|data| data.has_runtimes = true);
+    let mut enricher = enricher(&host);
+    let path = format!("/docker/{CONTAINER_ID}");
+    for created in [true, false, true, false] {
+        enricher.handle(&cgroup(&path, created));
+    }
+    assert_eq!(enricher.container_counts().0.prefetched, 2);
+    assert_eq!(
+        enricher.counters().containers,
+        1,
+        "its last events may still be pending"
+    );
+    let later = KernelEvent {
+        boot_ns: cgroup("/x", true).boot_ns + 31_000_000_000,
+        ..cgroup("/x", true)
+    };
+    enricher.handle(&later);
+    assert_eq!(enricher.counters().containers, 0);
+}
+
+/// A cgroup with a plain name, such as `web`, may or may not be a container. `container_of` handles
+/// an event and returns the ID of its container, and `in_container` gives an event a cgroup and
+/// namespaces of its own.
+#[test]
+fn containers_without_a_hex_id_must_be_confirmed_by_a_runtime() {
+    let host = TestHost::default();
+    let mut enricher = enricher(&host);
+
+    // A process with the namespaces of the host is in no container, whatever its cgroup is named.
+    let mut on_host = exec(200, 100, "sh");
+    task_of(&mut on_host).cgroup = "/process_api/ca261fa696b9c31c62de3d22ed1e400d".into();
+    assert_eq!(container_of(&mut enricher, &on_host), None);
+    assert!(
+        host.queries().is_empty(),
+        "processes of the host need no query"
+    );
+
+    // A process with its own namespaces is in no container as long as no runtime knows its cgroup.
+    let apart = in_container(exec(300, 100, "sh"), "/process_api/web");
+    assert_eq!(container_of(&mut enricher, &apart), None);
+
+    // When runc knows the cgroup, the process belongs to the container.
+    let found = RuntimeContainer {
+        id: "web".into(),
+        engine: "runc".into(),
+        privileged: Some(true),
+        labels: Vec::new(),
+    };
+    host.edit(|data| data.containers.insert("/process_api/web".into(), found));
+    assert_eq!(container_of(&mut enricher, &apart).as_deref(), Some("web"));
+
+    // The first two events with this cgroup have each queried the runtime. The third uses the
+    // cached confirmation.
+    enricher.handle(&apart);
+    let queries = host.queries();
+    let count = queries
+        .iter()
+        .filter(|query| query.starts_with("container"))
+        .count();
+    assert_eq!(count, 2, "only confirmations are cached");
+}
+
+#[test]
+fn replay_with_recorded_answers_returns_the_same_events() {
+    let host = TestHost::default();
+
+    // Only a query to the host reveals the name of process 500 and the container of cgroup `/web`.
+    host.edit(|data| {
+        let late = ScannedProcess {
+            pid: 500,
+            start_ticks: 500,
+            name: "late".into(),
+            ..snapshot().processes[0].clone()
+        };
+        data.processes.insert(500, late);
+        data.containers.insert(
+            "/web".into(),
+            RuntimeContainer {
+                id: "web".into(),
+                ..RuntimeContainer::default()
+            },
+        );
+    });
+    let script = [
+        open(500, "/x"),
+        in_container(exec(300, 100, "sh"), "/web"),
+        open(600, "/y"),
+        exec(500, 100, "ls"),
+    ];
+
+    // `recorder` passes queries to the host, and collects the results in `answers`. `run` enriches
+    // the events of the script with the given host, and returns them as texts.
+    let (recorder, answers) = crate::HostRecorder::new(Box::new(host));
+    let run = |host: Box<dyn Host>| {
+        let mut enricher = Enricher::new(&snapshot(), host, Options::default());
+        script
+            .iter()
+            .map(|kernel_event| format!("{:?}", enricher.handle(kernel_event)))
+            .collect::<Vec<_>>()
+    };
+
+    // The live run records the answers of the host, and a replay with them has the same events.
+    let live = run(Box::new(recorder));
+    let mut recording = crate::HostRecording::default();
+    answers
+        .take()
+        .into_iter()
+        .for_each(|answer| recording.add(answer));
+    assert_eq!(run(Box::new(recording)), live);
+
+    // The live events contain the results of the host lookups, so a replay without the recorded
+    // lookups has other events.
+    assert!(live[0].contains("late") && live[1].contains("\"web\""));
+    assert_ne!(run(Box::<crate::HostRecording>::default()), live);
+}
+
+#[test]
+fn new_kernel_threads_are_ignored() {
+    let host = TestHost::default();
+    let mut enricher = enricher(&host);
+    let mut kernel_thread = fork(2, 700, "kworker/0:1");
+    task_of(&mut kernel_thread).namespaces[PID_NAMESPACE] = INITIAL_PID_NAMESPACE;
+
+    assert!(enricher.handle(&kernel_thread).is_none());
+    assert_eq!(
+        (enricher.counters().processes, enricher.counters().lookups),
+        (2, 0)
+    );
+
+    // In the PID namespace of a nested node, process 2 is an ordinary one.
+    enricher.handle(&fork(2, 701, "sh"));
+    assert!(enricher.counters().processes > 2);
+}

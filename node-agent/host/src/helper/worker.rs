@@ -1,0 +1,138 @@
+//! The agent's connections to the supervisor and to workers.
+
+use std::io::{self, IoSlice};
+use std::mem::MaybeUninit;
+use std::os::fd::{AsFd as _, OwnedFd};
+use std::os::unix::net::UnixStream;
+use std::process::Child;
+use std::sync::OnceLock;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use rustix::net::{RecvFlags, SendAncillaryBuffer, SendAncillaryMessage, SendFlags, recv, sendmsg};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+use super::lookup::{AnyLookup, Lookup};
+use super::message::{receive, send};
+use super::serve::{self, Role};
+
+/// How long the agent waits for a new worker. A process starts within milliseconds, unless the
+/// machine is overloaded.
+const START_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// How long the agent waits for the supervisor. No events are captured yet at that time, so the
+/// wait can be longer than for a worker.
+const SUPERVISOR_TIMEOUT: Duration = Duration::from_secs(10);
+
+static SUPERVISOR: OnceLock<Supervisor> = OnceLock::new();
+
+/// The process that starts workers. It exits with the agent, and the workers exit with it.
+#[derive(Debug)]
+pub struct Supervisor {
+    process: Mutex<Child>,
+    socket: UnixStream,
+    /// The supervisor's process ID on the host.
+    pub pid: u32,
+}
+
+impl Supervisor {
+    /// Starts the supervisor. Must be called before the agent drops its privileges.
+    pub(super) fn start() -> io::Result<()> {
+        let (socket, theirs) = UnixStream::pair()?;
+        let process = Role::Supervisor
+            .command(OwnedFd::from(theirs))
+            .spawn()?
+            .into();
+
+        socket.set_read_timeout(Some(SUPERVISOR_TIMEOUT))?;
+        let pid = postcard::from_bytes(&receive(&socket)?).map_err(io::Error::other)?;
+        SUPERVISOR.get_or_init(|| Self {
+            process,
+            socket,
+            pid,
+        });
+        Ok(())
+    }
+
+    pub fn get() -> Option<&'static Self> {
+        SUPERVISOR.get()
+    }
+
+    pub(super) fn is_running(&self) -> bool {
+        let mut process = self.process.lock();
+        matches!(process.try_wait(), Ok(None))
+    }
+}
+
+/// The connection to a process that answers one request after the other. The process exits when
+/// the connection is dropped.
+#[derive(Debug)]
+pub struct Worker(UnixStream);
+
+impl Worker {
+    /// Asks the supervisor to start a worker, and waits until the worker is ready.
+    pub fn start(role: Role) -> io::Result<Self> {
+        let supervisor = Supervisor::get().ok_or(io::ErrorKind::NotConnected)?;
+        let (ours, theirs) = UnixStream::pair()?;
+
+        // The request is one byte with the role. It carries the worker's end of the socket pair.
+        let descriptors = [theirs.as_fd()];
+        let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(1))];
+        let mut control = SendAncillaryBuffer::new(&mut space);
+        control.push(SendAncillaryMessage::ScmRights(&descriptors));
+        let flags = SendFlags::DONTWAIT | SendFlags::NOSIGNAL;
+        sendmsg(
+            &supervisor.socket,
+            &[IoSlice::new(&[role as u8])],
+            &mut control,
+            flags,
+        )?;
+
+        drop(theirs);
+        Self::when_ready(ours)
+    }
+
+    /// Starts a thread instead of a process. If the thread gets stuck in the kernel, the agent
+    /// cannot exit completely.
+    pub(super) fn start_thread(lookups: &'static [&dyn AnyLookup]) -> io::Result<Self> {
+        let (ours, theirs) = UnixStream::pair()?;
+        std::thread::Builder::new()
+            .name("lookups".to_owned())
+            .spawn(move || serve::answer(&theirs, lookups))?;
+        Self::when_ready(ours)
+    }
+
+    fn when_ready(ours: UnixStream) -> io::Result<Self> {
+        ours.set_read_timeout(Some(START_TIMEOUT))?;
+        ours.set_write_timeout(Some(START_TIMEOUT))?;
+        receive(&ours).map(|_| Self(ours))
+    }
+
+    /// Returns the answer, and how long the lookup itself has taken.
+    ///
+    /// Fails with [`io::ErrorKind::WouldBlock`] after the timeout. The worker cannot be used after
+    /// any error.
+    pub fn call<Q, A>(
+        &self,
+        lookup: &Lookup<Q, A>,
+        request: &Q,
+        timeout: Duration,
+    ) -> io::Result<(A, Duration)>
+    where
+        Q: Serialize,
+        A: DeserializeOwned,
+    {
+        let message = postcard::to_stdvec(&(lookup.name, request)).map_err(io::Error::other)?;
+        send(&self.0, &message)?;
+
+        self.0.set_read_timeout(Some(timeout))?;
+        postcard::from_bytes(&receive(&self.0)?).map_err(io::Error::other)
+    }
+
+    /// Returns whether the worker has neither answered nor exited since a call timed out.
+    pub fn is_stuck(&self) -> bool {
+        recv(&self.0, &mut [0; 1], RecvFlags::DONTWAIT | RecvFlags::PEEK)
+            .is_err_and(|error| error == rustix::io::Errno::AGAIN)
+    }
+}

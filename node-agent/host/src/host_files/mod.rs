@@ -1,0 +1,240 @@
+//! Files and processes of the host, for an agent in a container.
+//!
+//! Falco's DaemonSet mounts parts of the host below `HOST_ROOT`, including /proc. All other files
+//! of the host are found through the root directory of init, `/proc/1/root`.
+
+mod cgroup_roots;
+mod mounts;
+mod named_files;
+mod namespaces;
+mod nested;
+
+use std::fs::{self, File};
+use std::os::fd::AsRawFd;
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+use std::sync::{LazyLock, OnceLock};
+
+use nix::fcntl::{OFlag, OpenHow, ResolveFlag, openat2};
+
+pub use cgroup_roots::cgroup_roots;
+pub(crate) use named_files::named_files;
+pub use named_files::{NAMED_PATHS_MAX, NamedFile, NamedFilesQuery};
+pub use namespaces::{
+    MOUNT_NAMESPACE, NET_NAMESPACE, PID_NAMESPACE, USER_NAMESPACE, host_namespaces,
+    mount_namespace, namespaces,
+};
+pub use nested::{is_agent_alone, is_nested_namespace_hidden, nested_pid_namespace, parents};
+
+/// If these paths lead to the same files for the agent as for init, the agent sees the files of the
+/// host. Comparing mount namespaces would not work: a service on the host can have its own too.
+const LANDMARKS: [&str; 3] = ["/", "/etc/passwd", "/etc/shadow"];
+
+/// The most links that are followed at the end of a path. The kernel has the same limit.
+const LINKS_MAX: usize = 40;
+
+/// Inode number of the kernel's initial PID namespace (`PROC_PID_INIT_INO`).
+pub const INITIAL_PID_NAMESPACE: u32 = 0xEFFF_FFFC;
+
+/// The directory in `HOST_ROOT`, unless it is missing or the root directory itself.
+static MOUNTED_ROOT: LazyLock<Option<PathBuf>> = LazyLock::new(|| {
+    fs::canonicalize(std::env::var_os("HOST_ROOT")?)
+        .ok()
+        .filter(|root| root != Path::new("/"))
+});
+
+/// The host's /proc: below `HOST_ROOT` if it is mounted there, otherwise the agent's own.
+static PROC: LazyLock<PathBuf> = LazyLock::new(|| {
+    let mounted = MOUNTED_ROOT.as_ref().map(|root| root.join("proc"));
+    mounted
+        .filter(|proc| proc.join("self").exists())
+        .unwrap_or_else(|| "/proc".into())
+});
+
+/// The directories that contain files of the host, the preferred one first. The list is empty if
+/// the agent runs directly on the host.
+static ROOTS: LazyLock<Vec<PathBuf>> = LazyLock::new(|| {
+    let init_root = host_proc().join("1/root");
+    let has_other_files = LANDMARKS
+        .iter()
+        .any(|landmark| differs_below(&init_root, Path::new(landmark)));
+
+    let mut roots = Vec::from_iter(MOUNTED_ROOT.clone());
+    if has_other_files {
+        roots.push(init_root);
+    }
+    roots
+});
+
+/// Returns whether `path` exists below `root`, and is another file there than for the agent.
+fn differs_below(root: &Path, path: &Path) -> bool {
+    identity(&below(root, path)).is_some_and(|file| Some(file) != identity(path))
+}
+
+/// Returns the device and inode number of a file.
+fn identity(path: &Path) -> Option<(u64, u64)> {
+    let metadata = fs::metadata(path).ok()?;
+    Some((metadata.dev(), metadata.ino()))
+}
+
+/// Returns whether the agent sees other files than the host, as it does in a pod.
+pub fn is_in_pod() -> bool {
+    !ROOTS.is_empty()
+}
+
+static HAS_ENTERED_HOST: OnceLock<bool> = OnceLock::new();
+
+/// Changes the root directory of this process to the root directory of the host.
+pub(crate) fn enter_host() {
+    let chroot = || std::os::unix::fs::chroot(host_root_of(Path::new("/bin/getent"))).is_ok();
+    HAS_ENTERED_HOST
+        .get_or_init(|| (!is_in_pod() || chroot()) && std::env::set_current_dir("/").is_ok());
+}
+
+pub fn has_entered_host() -> bool {
+    HAS_ENTERED_HOST.get() == Some(&true)
+}
+
+/// Reports a problem if the agent runs in a container and would mistake the files of its image for
+/// the files of the host.
+pub fn check_access() {
+    const PROBLEM: &str = "the agent has no access to the root directory of the host, so names of users and paths in rules refer \
+        to its own image; run it in the PID namespace of the host with the capability SYS_PTRACE, or set HOST_ROOT";
+
+    let has_host_root = ROOTS
+        .iter()
+        .any(|root| resolve_in(root, Path::new("/etc")).is_some())
+        || namespaces(1)[PID_NAMESPACE] == INITIAL_PID_NAMESPACE;
+    if has_host_root {
+        return;
+    }
+
+    if ["KUBERNETES_SERVICE_HOST", "HOST_ROOT"]
+        .iter()
+        .any(|name| std::env::var_os(name).is_some())
+    {
+        crate::health::report_problem("host_files", Some(PROBLEM.to_owned()));
+    } else if ["/.dockerenv", "/run/.containerenv"]
+        .iter()
+        .any(|marker| Path::new(marker).exists())
+    {
+        // Some virtual machines are made from images of containers, and have these files too.
+        tracing::warn!("if this is a container, {PROBLEM}");
+    }
+}
+
+/// Returns the host's /proc, whose process IDs are the ones that the BPF programs report.
+pub fn host_proc() -> &'static Path {
+    &PROC
+}
+
+/// Returns the process ID of the agent on the host.
+pub fn own_host_pid() -> u32 {
+    let link = fs::read_link(host_proc().join("self")).ok();
+    link.and_then(|link| link.to_str()?.parse().ok())
+        .unwrap_or_else(std::process::id)
+}
+
+/// Returns whether the agent has the PID namespace of the host, as far as it can know.
+pub fn has_host_pids() -> bool {
+    own_host_pid() == std::process::id()
+}
+
+/// Returns the directory below which the agent finds this file of the host.
+pub fn host_root_of(path: &Path) -> &'static Path {
+    let root = ROOTS
+        .iter()
+        .find(|root| resolve_in(root, path).is_some())
+        .or(ROOTS.last());
+    root.map_or(Path::new("/"), PathBuf::as_path)
+}
+
+/// Returns the path at which the agent can open a file of the host. `path` must not contain links.
+pub fn host_path(path: &Path) -> PathBuf {
+    below(host_root_of(path), path)
+}
+
+/// Resolves all links in the path of a file of the host; `None` if it does not exist.
+pub fn resolve_on_host(path: &Path) -> Option<PathBuf> {
+    if !is_in_pod() {
+        return fs::canonicalize(path).ok();
+    }
+    ROOTS.iter().find_map(|root| resolve_in(root, path))
+}
+
+/// Resolves all links in a path as if `root` were the root directory. Links in /proc are not
+/// followed, because they differ between processes.
+///
+/// The file itself is never opened. Other monitors on the same kernel, such as Falco or the agent
+/// of the machine that contains this node, would report even an open with `O_PATH` as a read.
+fn resolve_in(root: &Path, path: &Path) -> Option<PathBuf> {
+    let mut path = Path::new("/").join(path);
+
+    for _ in 0..LINKS_MAX {
+        let (Some(parent), Some(name)) = (path.parent(), path.file_name()) else {
+            return resolve_directory_in(root, &path);
+        };
+        let directory = resolve_directory_in(root, parent)?;
+        let entry = directory.join(name);
+
+        let location = below(root, &entry);
+        if !fs::symlink_metadata(&location).ok()?.is_symlink() || entry.starts_with("/proc") {
+            return Some(entry);
+        }
+        path = directory.join(fs::read_link(location).ok()?);
+    }
+    None
+}
+
+/// Lets the kernel resolve the path of a directory, so that links cannot lead out of `root`.
+fn resolve_directory_in(root: &Path, path: &Path) -> Option<PathBuf> {
+    let how = OpenHow::new()
+        .flags(OFlag::O_PATH | OFlag::O_DIRECTORY | OFlag::O_CLOEXEC)
+        .resolve(ResolveFlag::RESOLVE_IN_ROOT);
+    let directory = openat2(File::open(root).ok()?, path, how).ok()?;
+
+    let resolved = fs::read_link(format!("/proc/self/fd/{}", directory.as_raw_fd())).ok()?;
+    Some(Path::new("/").join(resolved.strip_prefix(root).unwrap_or(&resolved)))
+}
+
+fn below(root: &Path, path: &Path) -> PathBuf {
+    root.join(path.strip_prefix("/").unwrap_or(path))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::os::unix::fs::symlink;
+
+    use super::*;
+
+    #[test]
+    fn links_are_resolved_within_the_root() {
+        let directory = tempfile::tempdir().unwrap();
+        let root = directory.path().canonicalize().unwrap();
+        fs::create_dir_all(root.join("etc/static")).unwrap();
+        fs::write(root.join("etc/static/secret"), "").unwrap();
+        for (link, target) in [
+            ("etc/relative", "static/secret"),
+            ("etc/absolute", "/etc/relative"),
+            ("etc/upwards", "../../../etc/static"),
+            ("etc/outside", "/etc/passwd"),
+            ("etc/circle", "circle"),
+        ] {
+            symlink(target, root.join(link)).unwrap();
+        }
+
+        for (path, expected) in [
+            ("/", Some("/")),
+            ("/etc/static/..", Some("/etc")),
+            ("/etc/static/secret", Some("/etc/static/secret")),
+            ("/etc/absolute", Some("/etc/static/secret")),
+            ("/etc/upwards/secret", Some("/etc/static/secret")),
+            ("/etc/outside", None),
+            ("/etc/circle", None),
+            ("/etc/static/secret/below", None),
+        ] {
+            let resolved = resolve_in(&root, Path::new(path));
+            assert_eq!(resolved.as_deref(), expected.map(Path::new), "{path}");
+        }
+    }
+}

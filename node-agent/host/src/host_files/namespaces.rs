@@ -1,0 +1,44 @@
+//! Reads the namespaces of processes from /proc.
+
+use std::path::Path;
+
+use super::host_proc;
+
+/// Positions in the array that [`namespaces`] returns. Kernel events use the same order.
+pub const PID_NAMESPACE: usize = 0;
+pub const MOUNT_NAMESPACE: usize = 1;
+pub const NET_NAMESPACE: usize = 2;
+pub const USER_NAMESPACE: usize = 3;
+
+/// Returns the inode numbers of the pid, mount, net and user namespaces of a process; 0 for those
+/// that cannot be read.
+pub fn namespaces(pid: u32) -> [u32; 4] {
+    ["pid", "mnt", "net", "user"].map(|name| namespace(pid, name))
+}
+
+pub fn mount_namespace(pid: u32) -> u32 {
+    namespace(pid, "mnt")
+}
+
+fn namespace(pid: u32, name: &str) -> u32 {
+    let link = host_proc().join(format!("{pid}/ns/{name}"));
+    let target = std::fs::read_link(link).unwrap_or_default();
+    inode(&target).unwrap_or(0)
+}
+
+/// Returns the namespaces of the host. If init has more capabilities than the agent, its namespaces
+/// are hidden. The function then reads the namespaces of kthreadd, which are the same.
+pub fn host_namespaces() -> [u32; 4] {
+    const INIT_AND_KTHREADD: [u32; 2] = [1, 2];
+    INIT_AND_KTHREADD
+        .into_iter()
+        .map(namespaces)
+        .find(|found| found[PID_NAMESPACE] != 0)
+        .unwrap_or_default()
+}
+
+/// Parses a link such as `pid:[4026531836]`.
+fn inode(link: &Path) -> Option<u32> {
+    let (_, rest) = link.to_str()?.split_once(":[")?;
+    rest.strip_suffix(']')?.parse().ok()
+}

@@ -1,0 +1,147 @@
+//! Restricts the running agent to the system calls that it needs.
+//!
+//! The capabilities of the agent would otherwise let an exploit start programs, take over other
+//! processes (`ptrace`, `process_vm_writev`, `pidfd_getfd`) and leave its mounts
+//! (`open_by_handle_at`).
+
+use anyhow::Context as _;
+use seccompiler::{BpfProgram, SeccompAction, SeccompFilter};
+use tracing::{info, warn};
+
+use crate::metrics::gauge;
+
+#[rustfmt::skip]
+const ALLOWED: &[i64] = &[
+    // Files.
+    libc::SYS_read, libc::SYS_write, libc::SYS_readv, libc::SYS_writev, libc::SYS_pread64, libc::SYS_pwrite64,
+    libc::SYS_lseek, libc::SYS_openat, libc::SYS_openat2, libc::SYS_close, libc::SYS_close_range, libc::SYS_dup,
+    libc::SYS_dup3, libc::SYS_fcntl, libc::SYS_flock, libc::SYS_ioctl, libc::SYS_fstat, libc::SYS_newfstatat,
+    libc::SYS_statx, libc::SYS_statfs, libc::SYS_fstatfs, libc::SYS_faccessat, libc::SYS_faccessat2,
+    libc::SYS_readlinkat, libc::SYS_getdents64, libc::SYS_getcwd, libc::SYS_mkdirat, libc::SYS_renameat2,
+    libc::SYS_linkat, libc::SYS_unlinkat, libc::SYS_fchmod, libc::SYS_fchmodat, libc::SYS_utimensat,
+    libc::SYS_ftruncate, libc::SYS_fallocate, libc::SYS_fsync, libc::SYS_fdatasync, libc::SYS_copy_file_range,
+    libc::SYS_name_to_handle_at, libc::SYS_inotify_init1, libc::SYS_inotify_add_watch, libc::SYS_inotify_rm_watch,
+    libc::SYS_fanotify_mark, libc::SYS_getxattr, libc::SYS_renameat, libc::SYS_fadvise64,
+    // Sockets.
+    libc::SYS_socket, libc::SYS_socketpair, libc::SYS_connect, libc::SYS_bind, libc::SYS_listen, libc::SYS_accept,
+    libc::SYS_accept4, libc::SYS_shutdown, libc::SYS_getsockname, libc::SYS_getpeername, libc::SYS_getsockopt,
+    libc::SYS_setsockopt, libc::SYS_sendto, libc::SYS_sendmsg, libc::SYS_sendmmsg, libc::SYS_recvfrom,
+    libc::SYS_recvmsg, libc::SYS_recvmmsg,
+    // Waiting and time.
+    libc::SYS_ppoll, libc::SYS_pselect6, libc::SYS_epoll_create1, libc::SYS_epoll_ctl, libc::SYS_epoll_pwait,
+    libc::SYS_epoll_pwait2, libc::SYS_eventfd2, libc::SYS_pipe2, libc::SYS_futex, libc::SYS_nanosleep,
+    libc::SYS_clock_nanosleep, libc::SYS_clock_gettime, libc::SYS_clock_getres, libc::SYS_gettimeofday,
+    libc::SYS_restart_syscall, libc::SYS_wait4, libc::SYS_waitid,
+    // Memory.
+    libc::SYS_brk, libc::SYS_mmap, libc::SYS_mremap, libc::SYS_munmap, libc::SYS_mprotect, libc::SYS_madvise,
+    libc::SYS_membarrier, libc::SYS_mlockall,
+    // Threads and signals.
+    libc::SYS_clone, libc::SYS_clone3, libc::SYS_set_robust_list, libc::SYS_rseq, libc::SYS_prctl,
+    libc::SYS_sched_yield, libc::SYS_sched_getaffinity, libc::SYS_exit, libc::SYS_exit_group, libc::SYS_kill,
+    libc::SYS_tgkill, libc::SYS_rt_sigaction, libc::SYS_rt_sigprocmask, libc::SYS_rt_sigreturn, libc::SYS_sigaltstack,
+    // Data about the agent and the host.
+    libc::SYS_getpid, libc::SYS_getppid, libc::SYS_gettid, libc::SYS_getuid, libc::SYS_geteuid, libc::SYS_getgid,
+    libc::SYS_getegid, libc::SYS_getrandom, libc::SYS_getrusage, libc::SYS_prlimit64, libc::SYS_sysinfo,
+    libc::SYS_uname,
+    // Changed rules can need other BPF programs.
+    libc::SYS_bpf,
+];
+
+/// Older forms of the calls in [`ALLOWED`], which arm64 does not have.
+#[cfg(target_arch = "x86_64")]
+#[rustfmt::skip]
+const LEGACY: &[i64] = &[
+    libc::SYS_open, libc::SYS_dup2, libc::SYS_stat, libc::SYS_lstat, libc::SYS_access, libc::SYS_readlink,
+    libc::SYS_mkdir, libc::SYS_rmdir, libc::SYS_rename, libc::SYS_link, libc::SYS_unlink, libc::SYS_chmod,
+    libc::SYS_poll, libc::SYS_epoll_wait, libc::SYS_time,
+];
+#[cfg(not(target_arch = "x86_64"))]
+const LEGACY: &[i64] = &[];
+
+/// The responder has no network, and signals only processes of which it holds a descriptor.
+#[rustfmt::skip]
+const NOT_FOR_RESPONDER: &[i64] = &[
+    libc::SYS_socket, libc::SYS_connect, libc::SYS_bind, libc::SYS_listen, libc::SYS_kill,
+];
+
+/// Besides signals, the responder needs what its collectors use to restrict themselves.
+#[rustfmt::skip]
+const ONLY_FOR_RESPONDER: &[i64] = &[
+    libc::SYS_pidfd_open, libc::SYS_pidfd_send_signal, libc::SYS_capget, libc::SYS_capset, libc::SYS_setitimer,
+];
+
+/// Installs the filter of the responder.
+pub fn restrict_responder() -> anyhow::Result<()> {
+    let shared = ALLOWED
+        .iter()
+        .filter(|call| !NOT_FOR_RESPONDER.contains(call));
+    let filter = filter(shared.chain(ONLY_FOR_RESPONDER))?;
+    seccompiler::apply_filter_all_threads(&filter).context("failed to install the seccomp filter")
+}
+
+/// Installs the filter for all threads, unless the agent starts programs: they would inherit it. A
+/// failure does not stop the agent.
+pub fn restrict(starts_programs: bool) {
+    let active = gauge(
+        "tiercel_agent_seccomp_active",
+        "1 if the agent has restricted its own system calls.",
+    );
+    active.set(0.0);
+
+    if starts_programs {
+        return info!("no seccomp filter is installed, because an output starts a program");
+    }
+
+    match filter(ALLOWED.iter())
+        .and_then(|filter| Ok(seccompiler::apply_filter_all_threads(&filter)?))
+    {
+        Ok(()) => active.set(1.0),
+        Err(error) => warn!(
+            error = format!("{error:#}"),
+            "failed to install the seccomp filter"
+        ),
+    }
+}
+
+/// Builds the filter. Calls that are not allowed fail with `ENOSYS`, so that a newer C library
+/// falls back to the calls that it used before.
+fn filter(calls: impl Iterator<Item = &'static i64>) -> anyhow::Result<BpfProgram> {
+    let allowed = calls
+        .chain(LEGACY)
+        .map(|call| (*call, Vec::new()))
+        .collect();
+    let otherwise = SeccompAction::Errno(libc::ENOSYS.unsigned_abs());
+    let filter = SeccompFilter::new(
+        allowed,
+        otherwise,
+        SeccompAction::Allow,
+        std::env::consts::ARCH.try_into()?,
+    )?;
+    filter.try_into().context("failed to compile the filter")
+}
+
+#[cfg(test)]
+mod tests {
+    use std::net::ToSocketAddrs as _;
+
+    use nix::errno::Errno;
+    use nix::sched::{CloneFlags, unshare};
+    use nix::unistd::{chroot, execv};
+
+    use super::*;
+
+    #[test]
+    fn filter_denies_only_what_the_agent_does_not_need() {
+        let filtered = std::thread::spawn(|| {
+            seccompiler::apply_filter(&filter(ALLOWED.iter()).unwrap()).unwrap();
+            assert_eq!(execv(c"/no/such/program", &[c"x"]), Err(Errno::ENOSYS));
+            assert_eq!(unshare(CloneFlags::empty()), Err(Errno::ENOSYS));
+            assert_eq!(chroot("/no/such/directory"), Err(Errno::ENOSYS));
+            std::thread::spawn(|| "localhost:1".to_socket_addrs())
+                .join()
+                .unwrap()
+                .unwrap();
+        });
+        filtered.join().unwrap();
+    }
+}

@@ -1,0 +1,224 @@
+//! Passes the requests of people to the responder. Nothing in such a request is trusted.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use tiercel_agent_host::clock::boot_ns;
+use tiercel_alert::Redactor;
+use tiercel_detection::event::Process;
+use tiercel_proto::response::{Action, Record, Target};
+use tiercel_proto::v1;
+
+use super::ResponderHandle;
+use super::messages::{Cause, Command, Entry, Origin, Request, Verdict};
+use super::targets::{Suspect, targets_of};
+
+/// Limit for the command lines in an answer, and for the ancestors of a process.
+const COMMANDS_MAX: usize = 10;
+const ANCESTORS_MAX: usize = 16;
+
+/// Limit for the active actions in an offer, so that the answer has room for the processes.
+const ACTIVE_SHOWN_MAX: usize = 20;
+
+impl ResponderHandle {
+    /// Returns what a person may do here, and the active actions on these origins.
+    pub fn offer(&self, origins: &[v1::OriginFields]) -> v1::ResponseOffer {
+        let status = match self.status() {
+            Ok(status) => status,
+            Err(problem) => {
+                return v1::ResponseOffer {
+                    problem,
+                    ..Default::default()
+                };
+            }
+        };
+
+        let now = boot_ns();
+        let of_origins = status.active.into_iter();
+        let of_origins =
+            of_origins.filter(|(entry, _)| origins.iter().any(|it| it.fields == entry.origin));
+        let active = of_origins.map(|(Entry { record, .. }, ends_boot_ns)| v1::ActiveAction {
+            requester: record.requester(),
+            action: record.action.to_string(),
+            id: record.id,
+            target: record.target,
+            remaining_seconds: Duration::from_nanos(ends_boot_ns.saturating_sub(now)).as_secs(),
+        });
+
+        let settings = &self.config.settings;
+        let permitted = settings
+            .manual
+            .iter()
+            .filter(|it| settings.actions.contains(it));
+        v1::ResponseOffer {
+            ticket: Some(v1::Ticket {
+                run: status.run,
+                issued_boot_nanos: now,
+            }),
+            actions: permitted.map(Action::to_string).collect(),
+            dry_run: status.dry_run.unwrap_or_default(),
+            problem: status.problems.join("; "),
+            active: active.take(ACTIVE_SHOWN_MAX).collect(),
+        }
+    }
+
+    /// Returns the names of the targets that this node permits for a process.
+    pub fn targets_of(&self, process: &Process) -> Vec<String> {
+        let permits_host = self.config.settings.permits_host;
+        let is_permitted = |target: &Target| {
+            permits_host || (process.container.is_some() && *target != Target::Login)
+        };
+        targets_of(process)
+            .filter(is_permitted)
+            .map(|it| it.to_string())
+            .collect()
+    }
+
+    /// Passes a person's request to the responder, which checks it and takes the action. `table`
+    /// has the running processes.
+    ///
+    /// # Errors
+    /// If there is no decision before the deadline.
+    pub fn respond(
+        &self,
+        wanted: v1::Respond,
+        table: &[Arc<Process>],
+        redactor: Option<&Redactor>,
+        deadline: Instant,
+    ) -> Result<v1::ResponseResult, String> {
+        let action =
+            Action::parse(&wanted.action).ok_or("its version does not know this action")?;
+        let target =
+            Target::parse(&wanted.target).ok_or("its version does not know this target")?;
+        let mut record = requested(wanted.id, action, wanted.requester);
+        let is_preview = wanted.is_preview;
+
+        let is_wanted = |process: &&Arc<Process>| {
+            process.key.pid == wanted.pid
+                && process.key.started_boot_ns == wanted.started_boot_nanos
+        };
+        let Some(process) = table.iter().find(is_wanted) else {
+            record.target = format!("process {}", wanted.pid);
+            let entry = Entry {
+                record,
+                origin: Origin::new(),
+            };
+            return Ok(self.decide_here(entry.ending(Verdict::gone()), is_preview));
+        };
+
+        let lineage = lineage_of(process, table);
+        let suspect = Suspect {
+            process,
+            lineage: &lineage,
+            redactor,
+            protect: &self.config.settings.protect,
+        };
+        let entry = suspect.entry(record, target);
+        let selection = match suspect.select(action, target, table) {
+            Ok(selection) => selection,
+            Err(reason) => {
+                return Ok(self.decide_here(entry.ending(Verdict::refused(reason)), is_preview));
+            }
+        };
+
+        let ticket = wanted.ticket.unwrap_or_default();
+        let command = |reply| {
+            let cause = Cause::Person {
+                run: ticket.run,
+                issued_boot_ns: ticket.issued_boot_nanos,
+                is_preview,
+                reply,
+            };
+            let subject = suspect.subject();
+            Command::Act(Box::new(Request {
+                entry,
+                cause,
+                subject,
+                reach: selection.reach,
+            }))
+        };
+        let decided = self.ask(command, deadline)?;
+
+        let shown = selection.members.iter().take(COMMANDS_MAX);
+        Ok(v1::ResponseResult {
+            commands: shown.map(|member| suspect.command(member)).collect(),
+            processes: u32::try_from(selection.members.len()).unwrap_or(u32::MAX),
+            caveat: suspect.caveat(action, target).to_owned(),
+            ..result_of(&decided)
+        })
+    }
+
+    /// Ends a pause or an isolation. No setting and no budget limits this.
+    ///
+    /// # Errors
+    /// If there is no decision before the deadline.
+    pub fn undo(&self, wanted: v1::Undo, deadline: Instant) -> Result<v1::ResponseResult, String> {
+        let mut active = self.status()?.active.into_iter();
+        let (entry, _) = active
+            .find(|(entry, _)| entry.record.id == wanted.id)
+            .ok_or("that action is no longer active")?;
+
+        let request = Box::new(requested(wanted.id, entry.record.action, wanted.requester));
+        let decided = self.ask(|reply| Command::Undo { request, reply }, deadline)?;
+        Ok(result_of(&decided))
+    }
+
+    /// Suspends or resumes response, and waits until the responder has done so.
+    ///
+    /// # Errors
+    /// If it has not before the deadline.
+    pub fn suspend(&self, is_suspended: bool, deadline: Instant) -> Result<(), String> {
+        const POLL_PAUSE: Duration = Duration::from_millis(10);
+
+        let mut is_sent = false;
+        while Instant::now() < deadline {
+            if self.status()?.is_suspended == is_suspended {
+                return Ok(());
+            }
+            is_sent = is_sent || self.try_send(Command::Suspend(is_suspended));
+            std::thread::sleep(POLL_PAUSE);
+        }
+        Err("its responder does not answer".to_owned())
+    }
+
+    /// Ends a request that has nothing for the responder to check.
+    fn decide_here(&self, entry: Entry, is_preview: bool) -> v1::ResponseResult {
+        let result = result_of(&entry.record);
+        if !is_preview {
+            self.record(entry);
+        }
+        result
+    }
+}
+
+fn requested(id: String, action: Action, requester: Option<v1::Requester>) -> Record {
+    let v1::Requester {
+        author,
+        note,
+        incident,
+    } = requester.unwrap_or_default();
+    let mut record = Record {
+        author,
+        note,
+        incident,
+        ..Record::new(id, action)
+    };
+    record.shorten();
+    record
+}
+
+fn result_of(record: &Record) -> v1::ResponseResult {
+    v1::ResponseResult {
+        result: record.outcome.to_string(),
+        text: record.describe(),
+        ..v1::ResponseResult::default()
+    }
+}
+
+fn lineage_of(process: &Arc<Process>, table: &[Arc<Process>]) -> Vec<Arc<Process>> {
+    let parent_of =
+        |child: &Arc<Process>| table.iter().find(|it| it.pid == child.parent_pid).cloned();
+    std::iter::successors(parent_of(process), parent_of)
+        .take(ANCESTORS_MAX)
+        .collect()
+}

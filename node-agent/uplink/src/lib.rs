@@ -1,0 +1,38 @@
+//! The uplink: stores alerts on disk and sends them to the cluster until a quorum has acked them.
+//!
+//! ```text
+//! UplinkHandle ─► worker thread: spool (disk) + state machine (pure) ─► connection thread: gRPC over mTLS ─► aggregator
+//!                       ▲      │                                              │
+//!                       │      └─► fallback: a local output                   │
+//!                       └──────────────────── acks, rejections ───────────────┘
+//! ```
+//!
+//! [`start`] takes an [`UplinkConfig`] and returns the [`UplinkHandle`]. The uplink calls back into
+//! the agent only through [`RequestHandler`] and [`FallbackOutput`]. It also obtains the agent's
+//! certificate ([`join()`]) and renews it.
+
+mod config;
+mod connection;
+mod fallback;
+mod handle;
+mod join;
+mod members;
+mod messages;
+mod metrics;
+mod node_addresses;
+mod renewal;
+mod request_handler;
+mod spool;
+mod state_machine;
+#[cfg(test)]
+mod tests;
+mod worker;
+
+pub use config::{JoinConfig, UplinkConfig};
+pub use fallback::{Fallback, FallbackOutput};
+pub use handle::{StartError, UplinkHandle, start};
+pub use join::{has_certificate, is_refused, join};
+pub use metrics::{ConnectionState, NodeReport, UplinkMetrics, UplinkStatus};
+pub use request_handler::RequestHandler;
+pub use spool::{SkipReason, SpoolCounts, SpoolError, SpoolOptions};
+pub use worker::BundleExchange;

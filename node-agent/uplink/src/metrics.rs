@@ -1,0 +1,200 @@
+//! Status and metrics of the uplink.
+
+use std::time::Instant;
+
+use bytes::Bytes;
+use metrics::{Counter, Gauge};
+use tiercel_agent_host::internal_alert::{self, number};
+use tiercel_agent_host::metrics::{counter, counter_with, gauge, gauge_with};
+use tiercel_alert::{Alert, Priority, Timestamp};
+use tiercel_detection::OutputContext;
+
+use super::spool::{SkipReason, SpoolCounts};
+
+/// Rule name of the alert about alerts that an earlier run could not write to disk.
+const LOST_RULE: &str = "Tiercel internal: alerts lost";
+
+/// The state of the connection to the cluster.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum ConnectionState {
+    /// There is no connection.
+    Disconnected {
+        /// Why the last attempt failed or the last connection ended; `None` before the first
+        /// attempt.
+        reason: Option<String>,
+    },
+    Connecting {
+        /// The address of the aggregator.
+        address: String,
+    },
+    Connected {
+        /// The address of the aggregator.
+        address: String,
+    },
+}
+
+/// Counters since the start, and the state of the connection. The counters of the spool are taken
+/// at the same time, so `recovered + spooled = acked + skipped + pending`.
+#[derive(Debug, Clone)]
+pub struct UplinkStatus {
+    /// The counters of the spool.
+    pub spool: SpoolCounts,
+    /// Alerts sent, including retransmissions.
+    pub sent: u64,
+    /// Alerts sent again.
+    pub retransmitted: u64,
+    /// Connections after the first one.
+    pub reconnects: u64,
+    /// Batches that an aggregator rejected or deferred.
+    pub rejected: u64,
+    pub connection: ConnectionState,
+    /// When the worker last finished a step, which it does every 500 ms unless the disk hangs.
+    pub progress_at: Instant,
+}
+
+/// The part of a heartbeat that other modules provide.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct NodeReport {
+    /// Events evaluated since the start.
+    pub events_total: u64,
+    /// Events dropped since the start.
+    pub lost_total: u64,
+    /// The state of each hook.
+    pub capabilities: Vec<String>,
+    pub dropped_by_class: Vec<(&'static str, u64)>,
+    /// What is not monitored because hooks failed.
+    pub not_monitored: Vec<&'static str>,
+    /// The digest of the rule files.
+    pub rules_sha256: String,
+    /// The description of the rules, which is sent if the cluster asks for it.
+    pub rules: Bytes,
+    /// The digest of the BPF programs.
+    pub programs_sha256: String,
+    /// `None` if the node has no responder.
+    pub is_response_suspended: Option<bool>,
+}
+
+impl UplinkStatus {
+    /// Returns an alert if the earlier run was killed while alerts were only in memory. To be
+    /// called after the start.
+    pub fn lost_alerts(&self, context: &OutputContext, now: Timestamp) -> Option<Alert> {
+        let lost = *self.spool.skipped.get(&SkipReason::DiskFailed)?;
+        let message = format!(
+            "{LOST_RULE}. {lost} alerts were lost: the agent was killed while the disk of the spool was full or defective."
+        );
+        Some(internal_alert::alert(
+            context,
+            LOST_RULE,
+            Priority::Critical,
+            &message,
+            vec![number("n_lost", lost)],
+            now,
+        ))
+    }
+}
+
+/// The metrics in which an [`UplinkStatus`] is published.
+#[derive(Debug)]
+pub struct UplinkMetrics {
+    recovered: Counter,
+    spooled: Counter,
+    acked: Counter,
+    dropped: [Counter; SkipReason::ALL.len()],
+    pending: Gauge,
+    write_errors: Counter,
+    disk_bytes: Gauge,
+    memory_bytes: Gauge,
+    sent: Counter,
+    retransmitted: Counter,
+    reconnects: Counter,
+    rejected: Counter,
+    connected: Gauge,
+}
+
+impl Default for UplinkMetrics {
+    fn default() -> Self {
+        let bytes = |location| {
+            gauge_with(
+                "tiercel_agent_spool_bytes",
+                "Size of the spool, by location.",
+                &[("where", location)],
+            )
+        };
+        Self {
+            recovered: counter(
+                "tiercel_agent_spool_alerts_recovered_total",
+                "Alerts of earlier runs found in the spool at the start.",
+            ),
+            spooled: counter(
+                "tiercel_agent_alerts_spooled_total",
+                "Alerts written to the spool.",
+            ),
+            acked: counter(
+                "tiercel_agent_alerts_acked_total",
+                "Alerts stored by a quorum of the cluster.",
+            ),
+            dropped: SkipReason::ALL.map(|reason| {
+                let description = "Alerts dropped from the spool, by reason.";
+                counter_with(
+                    "tiercel_agent_spool_alerts_dropped_total",
+                    description,
+                    &[("reason", reason.name())],
+                )
+            }),
+            pending: gauge(
+                "tiercel_agent_spool_alerts_pending",
+                "Alerts in the spool that are not acked.",
+            ),
+            write_errors: counter(
+                "tiercel_agent_spool_write_errors_total",
+                "Failed writes of the spool.",
+            ),
+            disk_bytes: bytes("disk"),
+            memory_bytes: bytes("memory"),
+            sent: counter(
+                "tiercel_agent_uplink_alerts_sent_total",
+                "Alerts sent to an aggregator, including retransmissions.",
+            ),
+            retransmitted: counter(
+                "tiercel_agent_uplink_alerts_retransmitted_total",
+                "Alerts sent again because they were not acked.",
+            ),
+            reconnects: counter(
+                "tiercel_agent_uplink_reconnects_total",
+                "Connections after the first one.",
+            ),
+            rejected: counter(
+                "tiercel_agent_uplink_batches_rejected_total",
+                "Batches that an aggregator rejected or deferred.",
+            ),
+            connected: gauge(
+                "tiercel_agent_uplink_connected",
+                "1 if the agent is connected to an aggregator.",
+            ),
+        }
+    }
+}
+
+impl UplinkMetrics {
+    /// Publishes a status. All its counters are from the same time.
+    pub fn publish(&self, status: &UplinkStatus) {
+        let spool = &status.spool;
+        self.recovered.absolute(spool.recovered);
+        self.spooled.absolute(spool.spooled);
+        self.acked.absolute(spool.acked);
+        for (reason, counter) in SkipReason::ALL.iter().zip(&self.dropped) {
+            counter.absolute(spool.skipped.get(reason).copied().unwrap_or_default());
+        }
+        self.pending.set(spool.pending as f64);
+        self.write_errors.absolute(spool.write_errors);
+        self.disk_bytes.set(spool.disk_bytes as f64);
+        self.memory_bytes.set(spool.memory_bytes as f64);
+
+        self.sent.absolute(status.sent);
+        self.retransmitted.absolute(status.retransmitted);
+        self.reconnects.absolute(status.reconnects);
+        self.rejected.absolute(status.rejected);
+        let is_connected = matches!(status.connection, ConnectionState::Connected { .. });
+        self.connected.set(if is_connected { 1.0 } else { 0.0 });
+    }
+}

@@ -1,0 +1,666 @@
+//! Tests of single failures.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
+
+use expect_test::{Expect, expect};
+use tempfile::TempDir;
+use tiercel_alert::{Priority, Timestamp};
+use tiercel_disk::record;
+use tiercel_proto::{Generation, Lane, Sequence, v1};
+
+use super::{LIMITS, Simulation, alert};
+use crate::spool::append::DISK_RETRY_INTERVAL;
+use crate::spool::eviction::MEMORY_BYTES_MAX;
+use crate::spool::stream::{READ_RETRY_INTERVAL, READ_TIMEOUT};
+use crate::spool::{SkipReason, Spool, SpoolOptions};
+
+#[test]
+fn second_agent_in_the_same_directory_is_rejected() {
+    let simulation = Simulation::new(1024 * 1024);
+    let options = SpoolOptions {
+        directory: simulation.directory.path().to_owned(),
+        bytes_max: 1024 * 1024,
+    };
+    let error = Spool::open(options).unwrap_err().to_string();
+    assert_eq!(
+        error,
+        format!(
+            "spool {} is in use by another process",
+            simulation.directory.path().display()
+        )
+    );
+}
+
+#[test]
+fn every_run_has_a_new_id_and_the_next_generation() {
+    let mut simulation = Simulation::new(1024 * 1024);
+    let mut ids = vec![simulation.spool().id()];
+    for generation in 2..5 {
+        simulation.open();
+        assert_eq!(simulation.spool().generation(), Generation(generation));
+        assert!(!ids.contains(&simulation.spool().id()));
+        ids.push(simulation.spool().id());
+    }
+}
+
+#[test]
+fn alerts_after_a_revert_of_the_disk_are_counted_and_earlier_ones_only_once() {
+    let mut simulation = Simulation::new(1024 * 1024);
+    simulation.append(Priority::Critical, 3, 10);
+    let files = fs::read_dir(simulation.directory.path()).unwrap();
+    let snapshot: Vec<_> = files
+        .map(|file| file.unwrap().path())
+        .map(|path| (fs::read(&path).unwrap(), path))
+        .collect();
+
+    for _ in 0..3 {
+        simulation.open();
+        simulation.append(Priority::Critical, 10, 10);
+        simulation.drain();
+
+        simulation.spool = None;
+        fs::remove_dir_all(simulation.directory.path()).unwrap();
+        fs::create_dir(simulation.directory.path()).unwrap();
+        for (content, path) in &snapshot {
+            fs::write(path, content).unwrap();
+        }
+    }
+    assert_eq!(simulation.cluster.counted.len(), 33);
+}
+
+#[test]
+fn renamed_stream_keeps_its_unacked_alerts_across_a_restart() {
+    let mut simulation = Simulation::new(1024 * 1024);
+    simulation.append(Priority::Critical, 2, 10);
+    simulation.drain();
+    simulation.append(Priority::Critical, 2, 10);
+    let (old, _) = simulation.cluster.counted[&0];
+
+    // The alert with sequence 4 has the time 3. The stream has no sequence 5 yet.
+    let spool = simulation.spool();
+    assert!(!spool.contradicts(old, Sequence(4), Some(Timestamp(3))));
+    assert!(spool.contradicts(old, Sequence(4), Some(Timestamp(77))));
+    assert!(spool.contradicts(old, Sequence(5), None));
+
+    spool.rename(old);
+    simulation.append(Priority::Critical, 1, 10);
+    simulation.check_sums();
+    simulation.open();
+    check(
+        &mut simulation,
+        expect![[r#"
+        1/critical 1..6: skip 2 acked_under_previous_id {} #2 #3 #4
+    "#]],
+    );
+
+    simulation.drain();
+    simulation.check_sums();
+    let (new, _) = simulation.cluster.counted[&4];
+    assert_ne!(new.spool, old.spool);
+    assert_eq!(simulation.segments(), Vec::<PathBuf>::new());
+}
+
+/// Returns all batches as `generation/lane first..end: items`.
+fn render(simulation: &mut Simulation) -> String {
+    let mut text = String::new();
+    for lane in Lane::ALL {
+        simulation.spool().rewind(lane);
+        while let Some(batch) = simulation.spool().next_batch(lane, LIMITS, Instant::now()) {
+            text += &format!(
+                "{}/{} {}..{}:",
+                batch.stream.generation, lane, batch.first, batch.end
+            );
+            for item in &batch.items {
+                match item.kind.as_ref().unwrap() {
+                    v1::item::Kind::Alert(alert) => text += &format!(" #{}", alert.time_unix_nanos),
+                    v1::item::Kind::SkippedRange(skip) => {
+                        text += &format!(
+                            " skip {} {} {:?}",
+                            skip.count, skip.reason, skip.alerts_by_rule
+                        );
+                    }
+                }
+            }
+            text += "\n";
+        }
+    }
+    text
+}
+
+#[track_caller]
+fn check(simulation: &mut Simulation, expected: Expect) {
+    expected.assert_eq(&render(simulation));
+    simulation.check_sums();
+}
+
+#[test]
+fn lanes_have_their_own_sequences_and_earlier_runs_are_sent_first() {
+    let mut simulation = Simulation::new(1024 * 1024);
+    simulation.append(Priority::Warning, 2, 10);
+    simulation.append(Priority::Critical, 1, 10);
+    simulation.open();
+    simulation.append(Priority::Error, 1, 10);
+    check(
+        &mut simulation,
+        expect![[r#"
+        1/critical 1..2: #2
+        1/important 1..3: #0 #1
+        2/important 1..2: #3
+    "#]],
+    );
+}
+
+#[test]
+fn evicted_alerts_are_reported_by_rule() {
+    let mut simulation = Simulation::new(64 * 1024);
+    simulation.append(Priority::Debug, 40, 1000);
+    check(
+        &mut simulation,
+        expect![[r#"
+        1/rest 1..39: skip 32 over_quota {"rule 0": 11, "rule 1": 11, "rule 2": 10} #32 #33 #34 #35 #36 #37
+        1/rest 39..41: #38 #39
+    "#]],
+    );
+    let counts = simulation.spool().counts();
+    assert_eq!(
+        counts.skipped,
+        BTreeMap::from([(SkipReason::OverQuota, 32)])
+    );
+    // The skipped range survives a kill, because it was saved in the checkpoint before its segment
+    // was deleted.
+    simulation.open();
+    assert!(
+        render(&mut simulation).starts_with("1/rest 1..39: skip 32 over_quota {\"rule 0\": 11")
+    );
+}
+
+#[test]
+fn damaged_record_loses_one_alert() {
+    let mut simulation = Simulation::new(1024 * 1024);
+    simulation.append(Priority::Critical, 5, 10);
+    let path = simulation.segments().remove(0);
+    let mut bytes = fs::read(&path).unwrap();
+    let middle = bytes.len() / 2;
+    bytes[middle] ^= 0x10;
+    fs::write(&path, bytes).unwrap();
+    simulation.open();
+    check(
+        &mut simulation,
+        expect![[r#"
+        1/critical 1..6: #0 #1 skip 1 damaged {} #3 #4
+    "#]],
+    );
+    assert_eq!(
+        simulation.spool().counts().skipped,
+        BTreeMap::from([(SkipReason::Damaged, 1)])
+    );
+}
+
+#[test]
+fn incomplete_record_is_truncated_and_its_sequence_is_not_reused() {
+    let mut simulation = Simulation::new(1024 * 1024);
+    simulation.append(Priority::Critical, 3, 10);
+    let path = simulation.segments().remove(0);
+    let length = fs::metadata(&path).unwrap().len();
+    fs::OpenOptions::new()
+        .write(true)
+        .open(&path)
+        .unwrap()
+        .set_len(length - 5)
+        .unwrap();
+    simulation.open();
+    assert!(simulation.spool().counts().torn_bytes > 0);
+    simulation.append(Priority::Critical, 1, 10);
+    check(
+        &mut simulation,
+        expect![[r#"
+        1/critical 1..3: #0 #1
+        2/critical 1..2: #3
+    "#]],
+    );
+}
+
+#[test]
+fn alerts_lost_after_the_checkpoint_are_reported() {
+    let mut simulation = Simulation::new(1024 * 1024);
+    simulation.spool().checkpoint();
+    simulation.append(Priority::Critical, 3, 10);
+    simulation.spool().checkpoint();
+    let path = simulation.segments().remove(0);
+    let length = fs::metadata(&path).unwrap().len();
+    fs::OpenOptions::new()
+        .write(true)
+        .open(&path)
+        .unwrap()
+        .set_len(length - 5)
+        .unwrap();
+    simulation.open();
+    check(
+        &mut simulation,
+        expect![[r#"
+        1/critical 1..4: #0 #1 skip 1 damaged {}
+    "#]],
+    );
+}
+
+#[test]
+fn missing_segment_is_reported() {
+    let mut simulation = Simulation::new(64 * 1024);
+    simulation.append(Priority::Warning, 20, 1000);
+    simulation.spool().checkpoint();
+    let files = simulation.segments();
+    fs::remove_file(&files[1]).unwrap();
+    simulation.open();
+    check(
+        &mut simulation,
+        expect![[r#"
+        1/important 1..8: #0 #1 #2 #3 #4 #5 #6
+        1/important 8..21: #7 skip 8 damaged {} #16 #17 #18 #19
+    "#]],
+    );
+}
+
+#[test]
+fn unreadable_segment_is_retried_until_a_timeout() {
+    for recovers in [true, false] {
+        // An earlier run has left a segment with three alerts, and the current run adds a fourth.
+        // Each has 10 bytes, and `open` starts a new run.
+        let mut simulation = Simulation::new(1024 * 1024);
+        simulation.append(Priority::Critical, 3, 10);
+        simulation.open();
+        simulation.append(Priority::Critical, 1, 10);
+
+        // The earlier segment becomes unreadable.
+        let file = simulation.segments().remove(0);
+        let aside = file.with_extension("aside");
+        fs::rename(&file, &aside).unwrap();
+        // A directory can be opened, but not read.
+        fs::create_dir(&file).unwrap();
+
+        // The lane sends nothing, and tries again only after the retry interval.
+        let now = Instant::now();
+        assert_eq!(
+            simulation.spool().next_batch(Lane::Critical, LIMITS, now),
+            None
+        );
+        assert!(!simulation.spool().has_unsent(Lane::Critical, now));
+        let later = now + READ_RETRY_INTERVAL;
+        assert!(simulation.spool().has_unsent(Lane::Critical, later));
+        assert_eq!(
+            simulation.spool().next_batch(Lane::Critical, LIMITS, later),
+            None
+        );
+
+        // At the timeout, a segment that is readable again provides its three alerts. Otherwise the
+        // batch has one item, which reports them as skipped.
+        if recovers {
+            fs::remove_dir(&file).unwrap();
+            fs::rename(&aside, &file).unwrap();
+        }
+        let last = now + READ_TIMEOUT;
+        let batch = simulation
+            .spool()
+            .next_batch(Lane::Critical, LIMITS, last)
+            .unwrap();
+        assert_eq!(
+            (batch.alerts, batch.items.len()),
+            if recovers { (3, 3) } else { (0, 1) }
+        );
+        assert_eq!(
+            simulation.spool().counts().skipped.values().sum::<u64>(),
+            if recovers { 0 } else { 3 }
+        );
+    }
+}
+
+#[test]
+fn oversized_alert_is_truncated() {
+    let mut simulation = Simulation::new(64 * 1024 * 1024);
+    simulation.append(Priority::Critical, 1, 10);
+    simulation.append(Priority::Critical, 1, record::PAYLOAD_BYTES_MAX);
+    simulation.append(Priority::Critical, 1, 10);
+    check(
+        &mut simulation,
+        expect![[r#"
+        1/critical 1..3: #0 #1
+        1/critical 3..4: #2
+    "#]],
+    );
+}
+
+#[test]
+fn expected_later_sequence_is_no_ack() {
+    let mut simulation = Simulation::new(1024 * 1024);
+    simulation.append(Priority::Critical, 5, 10);
+    let stream = simulation
+        .spool()
+        .next_batch(Lane::Critical, LIMITS, Instant::now())
+        .unwrap()
+        .stream;
+    simulation.spool().expect(stream, Sequence(4));
+    simulation.spool().rewind(Lane::Critical);
+    check(
+        &mut simulation,
+        expect![[r#"
+        1/critical 1..6: #0 #1 #2 #3 #4
+    "#]],
+    );
+    assert_eq!(simulation.spool().counts().acked, 0);
+}
+
+#[test]
+fn acked_alerts_are_reported_as_skipped_to_a_cluster_that_lost_them() {
+    let mut simulation = Simulation::new(1024 * 1024);
+    simulation.append(Priority::Critical, 5, 10);
+    let stream = simulation
+        .spool()
+        .next_batch(Lane::Critical, LIMITS, Instant::now())
+        .unwrap()
+        .stream;
+    simulation.spool().ack(stream, Sequence(3));
+    simulation.spool().expect(stream, Sequence(1));
+    check(
+        &mut simulation,
+        expect![[r#"
+        1/critical 1..6: skip 3 acked_by_previous_cluster {} #3 #4
+    "#]],
+    );
+    simulation.spool().ack(stream, Sequence(5));
+    let counts = simulation.spool().counts();
+    assert_eq!((counts.acked, counts.pending), (5, 0));
+    simulation.check_sums();
+}
+
+#[test]
+fn alerts_are_kept_in_memory_up_to_a_limit_while_the_disk_fails() {
+    let mut simulation = Simulation::new(64 * 1024 * 1024);
+
+    // `append` takes the priority, the number of alerts and the size of each.
+    simulation.append(Priority::Critical, 1, 10);
+
+    // Moving the directory away simulates a disk failure: the spool cannot create a segment. Two
+    // further alerts are still available, from memory. The snapshot has one batch in each line:
+    // `GENERATION/LANE SEQUENCES: ALERTS`. A range excludes its end, and `#N` is alert number N.
+    let now = Instant::now();
+    let moved = simulation.directory.path().with_extension("moved");
+    fs::rename(simulation.directory.path(), &moved).unwrap();
+    simulation.append(Priority::Warning, 2, 10);
+    assert!(simulation.spool().counts().is_degraded);
+    check(
+        &mut simulation,
+        expect![[r#"
+        1/critical 1..2: #0
+        1/important 1..3: #1 #2
+    "#]],
+    );
+
+    // 200 alerts of 100 kB exceed the limit for memory, 8 MiB, which holds about 80 of them. The
+    // others are dropped. `check_sums` checks that the counters of the spool add up.
+    for _ in 0..20 {
+        simulation.append(Priority::Warning, 10, 100_000);
+        simulation.check_sums();
+        assert!(simulation.spool().counts().memory_bytes <= MEMORY_BYTES_MAX);
+    }
+    let lost = simulation.spool().counts().skipped[&SkipReason::DiskFailed];
+    assert!(
+        (100..150).contains(&lost),
+        "{lost} of 202 alerts of 100 kB did not fit into 8 MiB"
+    );
+
+    // The disk works again. An append after the retry interval goes to the disk, and the next sync
+    // ends the degraded state. `produced` is the number of alerts so far.
+    fs::rename(&moved, simulation.directory.path()).unwrap();
+    let late = [alert(simulation.produced, Priority::Warning, 10)];
+    simulation.produced += 1;
+    simulation
+        .spool()
+        .append(&late, now + DISK_RETRY_INTERVAL * 2);
+    assert!(
+        simulation.spool().counts().is_degraded,
+        "a write without a sync does not prove that the disk works"
+    );
+    simulation.spool().sync(Lane::Important, now);
+    assert!(!simulation.spool().counts().is_degraded);
+
+    // The cluster learns about every alert, either as received or as skipped.
+    simulation.drain();
+    assert_eq!(
+        simulation.cluster.counted.len() as u64 + simulation.cluster.skipped,
+        simulation.produced
+    );
+}
+
+#[test]
+fn alerts_in_memory_are_dropped_at_the_end_if_the_disk_still_fails() {
+    let mut simulation = Simulation::new(64 * 1024 * 1024);
+    let alert_bytes = 10;
+    simulation.append(Priority::Critical, 1, alert_bytes);
+
+    // One alert is on disk. Moving the directory away simulates a disk failure, so the next three
+    // alerts stay in memory. `save_memory`, which runs when the agent exits, cannot write them.
+    let moved = simulation.directory.path().with_extension("moved");
+    fs::rename(simulation.directory.path(), &moved).unwrap();
+    simulation.append(Priority::Warning, 3, alert_bytes);
+    simulation.spool().save_memory();
+
+    // The directory returns, so that the checkpoint can record the three alerts as dropped.
+    fs::rename(&moved, simulation.directory.path()).unwrap();
+    simulation.spool().checkpoint();
+    assert_eq!(simulation.spool().counts().memory_bytes, 0);
+    assert_eq!(
+        simulation.spool().counts().skipped[&SkipReason::DiskFailed],
+        3
+    );
+
+    // The next run, which `open` starts, does not mistake the dropped alerts for damaged ones.
+    simulation.open();
+    let skipped = simulation
+        .spool()
+        .counts()
+        .skipped
+        .get(&SkipReason::Damaged)
+        .copied()
+        .unwrap_or_default();
+    assert_eq!(skipped, 0, "no alert on disk is damaged");
+
+    // The cluster receives the one alert, and learns that three were skipped.
+    simulation.drain();
+    assert_eq!(
+        (
+            simulation.cluster.counted.len() as u64,
+            simulation.cluster.skipped
+        ),
+        (1, 3)
+    );
+}
+
+#[test]
+fn alerts_in_memory_are_written_at_the_end_if_the_disk_has_recovered() {
+    let mut simulation = Simulation::new(64 * 1024 * 1024);
+    let moved = simulation.directory.path().with_extension("moved");
+    fs::rename(simulation.directory.path(), &moved).unwrap();
+    simulation.append(Priority::Warning, 3, 10);
+    fs::rename(&moved, simulation.directory.path()).unwrap();
+    simulation.append(Priority::Warning, 1, 10);
+    assert!(
+        simulation.segments().is_empty(),
+        "the disk is not retried immediately"
+    );
+    simulation.spool().save_memory();
+    simulation.spool().checkpoint();
+    simulation.open();
+    simulation.drain();
+    assert_eq!(
+        (simulation.cluster.counted.len(), simulation.cluster.skipped),
+        (4, 0)
+    );
+}
+
+#[test]
+fn full_disk_loses_no_alert_below_the_memory_limit() {
+    if !nix::unistd::geteuid().is_root() {
+        tiercel_skip::skip(
+            "full_disk_loses_no_alert_below_the_memory_limit: mounting a small disk needs root",
+        );
+        return;
+    }
+
+    // The spool may use 64 MiB, but is opened again on a disk of only 128 KiB.
+    let mut simulation = Simulation::new(64 * 1024 * 1024);
+    let disk = SmallDisk::mount(simulation.directory.path());
+    simulation.open();
+
+    // 100 alerts of 3,000 bytes fill the disk, so the spool keeps alerts in memory.
+    let now = Instant::now();
+    simulation.append(Priority::Warning, 100, 3000);
+    assert!(
+        simulation.spool().counts().is_degraded,
+        "300 kB do not fit into 128 KiB"
+    );
+
+    // For a minute, one alert arrives each second, and the spool keeps retrying the full disk.
+    // `produced` is the number of alerts so far, and `check_sums` checks that the counters add up.
+    for second in 1..60 {
+        let late = [alert(simulation.produced, Priority::Warning, 10)];
+        simulation.produced += 1;
+        simulation
+            .spool()
+            .append(&late, now + Duration::from_secs(second));
+        simulation
+            .spool()
+            .sync(Lane::Important, now + Duration::from_secs(second));
+        simulation.check_sums();
+    }
+    let files = simulation.segments().len();
+    assert!(
+        files <= 3,
+        "{files} files: failed attempts on a full disk leave no files"
+    );
+
+    // The cluster receives all alerts, and none is skipped.
+    simulation.drain();
+    assert_eq!(
+        (
+            simulation.cluster.counted.len() as u64,
+            simulation.cluster.skipped
+        ),
+        (simulation.produced, 0)
+    );
+
+    // The spool is closed before its disk is unmounted.
+    simulation.spool = None;
+    drop(disk);
+}
+
+#[test]
+fn alerts_in_memory_are_reported_after_a_kill_on_a_full_disk() {
+    if !nix::unistd::geteuid().is_root() {
+        tiercel_skip::skip(
+            "alerts_in_memory_are_reported_after_a_kill_on_a_full_disk: mounting a small disk needs root",
+        );
+        return;
+    }
+
+    // The spool may use 64 MiB, but is opened again on a disk of only 128 KiB.
+    let mut simulation = Simulation::new(64 * 1024 * 1024);
+    let disk = SmallDisk::mount(simulation.directory.path());
+    simulation.open();
+    let mut lost = 0;
+
+    // Each of three runs appends alerts of 3,000 bytes to the full disk, and is killed by the next
+    // `open`. The next run must count the alerts that were only in memory as lost.
+    for (priority, count) in [
+        (Priority::Warning, 100),
+        (Priority::Critical, 40),
+        (Priority::Notice, 20),
+    ] {
+        simulation.append(priority, count, 3000);
+        assert!(simulation.spool().counts().is_degraded);
+        let pending_before_kill = simulation.spool().counts().pending;
+        simulation.open();
+        let counts = simulation.spool().counts();
+        lost += counts.skipped[&SkipReason::DiskFailed];
+        assert_eq!(
+            counts.pending + counts.skipped[&SkipReason::DiskFailed],
+            pending_before_kill
+        );
+        simulation.check_sums();
+    }
+
+    // The disk holds at most about 40 of the 160 alerts, so the others are lost.
+    assert!(
+        (120..160).contains(&lost),
+        "{lost} of 160 alerts of 3 kB did not fit on a disk of 128 KiB"
+    );
+
+    // The cluster learns about the losses of all three runs.
+    simulation.drain();
+    assert_eq!(
+        (
+            simulation.cluster.counted.len() as u64,
+            simulation.cluster.skipped
+        ),
+        (160 - lost, lost)
+    );
+    simulation.open();
+    assert_eq!(
+        simulation
+            .spool()
+            .counts()
+            .skipped
+            .get(&SkipReason::DiskFailed),
+        None,
+        "reported once"
+    );
+
+    // The spool is closed before its disk is unmounted.
+    simulation.spool = None;
+    drop(disk);
+}
+
+/// A file system of 128 KiB, which is unmounted when this is dropped.
+struct SmallDisk(PathBuf);
+
+impl SmallDisk {
+    fn mount(at: &Path) -> Self {
+        let none = None::<&str>;
+        nix::mount::mount(
+            none,
+            at,
+            Some("tmpfs"),
+            nix::mount::MsFlags::empty(),
+            Some("size=128k"),
+        )
+        .unwrap();
+        Self(at.to_owned())
+    }
+}
+
+impl Drop for SmallDisk {
+    fn drop(&mut self) {
+        nix::mount::umount2(&self.0, nix::mount::MntFlags::MNT_DETACH).unwrap();
+    }
+}
+
+#[test]
+fn error_names_the_unusable_directory() {
+    let directory = TempDir::new().unwrap();
+    let file = directory.path().join("file");
+    fs::write(&file, "").unwrap();
+    let error = Spool::open(SpoolOptions {
+        directory: file.join("spool"),
+        bytes_max: 1,
+    })
+    .unwrap_err()
+    .to_string();
+    assert!(
+        error.starts_with(&format!(
+            "failed to create spool {}: ",
+            Path::new(&file).join("spool").display()
+        )),
+        "{error}"
+    );
+}

@@ -1,0 +1,523 @@
+//! Each line of a script is `TIME EVENT`. The expected text contains the resulting commands with
+//! their times.
+
+use std::time::{Duration, Instant};
+
+use expect_test::{Expect, expect};
+use tiercel_proto::{Generation, Lane, Sequence, SpoolId};
+
+use crate::spool::StreamId;
+use crate::state_machine::{Command, Input, Jitter, StateMachine};
+
+/// The uplink with a fake spool, which always has alerts in the `unsent` lanes and sends batches of
+/// ten.
+struct Setup {
+    uplink: StateMachine,
+    start: Instant,
+    unsent: [bool; 3],
+    next: [u64; 3],
+    text: String,
+}
+
+fn stream(lane: Lane) -> StreamId {
+    StreamId {
+        spool: SpoolId([7; 16]),
+        generation: Generation(1),
+        lane,
+    }
+}
+
+fn lane(word: &str) -> Lane {
+    Lane::ALL
+        .into_iter()
+        .find(|lane| lane.name() == word)
+        .unwrap()
+}
+
+impl Setup {
+    /// Executes one line of a script, `TIME EVENT`. The events with arguments are `unsent LANE...`,
+    /// `disconnected JITTER_PERCENT`, `ack LANE SEQUENCE`, `members ADDRESS...` and `rejected LANE
+    /// PAUSE_MS [EXPECTED_SEQUENCE]`.
+    fn run(&mut self, line: &str) {
+        let words: Vec<_> = line.split_whitespace().collect();
+        let milliseconds: u64 = words[0].strip_suffix("ms").unwrap().parse().unwrap();
+        let now = self.start + Duration::from_millis(milliseconds);
+        let number = |index: usize| words[index].parse::<u64>().unwrap();
+        let input = match words[1] {
+            "tick" => return self.tick(milliseconds, now),
+            "unsent" => {
+                self.unsent = Lane::ALL.map(|lane| words[2..].contains(&lane.name()));
+                return self.tick(milliseconds, now);
+            }
+            "connected" => Input::Connected,
+            "disconnected" => {
+                // The percentage of the range of delays.
+                let bits = u16::try_from(u64::from(u16::MAX) * number(2) / 100).unwrap();
+                Input::Disconnected {
+                    jitter: Jitter::from_bits(bits),
+                }
+            }
+            "ack" => Input::Acked {
+                stream: stream(lane(words[2])),
+                through: Sequence(number(3)),
+            },
+            "rejected" => Input::Rejected {
+                lane: lane(words[2]),
+                stream: None,
+                pause: Duration::from_millis(number(3)),
+                expected: words.get(4).map(|word| Sequence(word.parse().unwrap())),
+            },
+            "members" => Input::Members {
+                addresses: words[2..].iter().map(ToString::to_string).collect(),
+            },
+            "superseded" => Input::Superseded,
+            word => panic!("unknown event {word}"),
+        };
+        let commands = self.uplink.handle(input, now);
+        self.execute(milliseconds, commands, now);
+    }
+
+    fn tick(&mut self, milliseconds: u64, now: Instant) {
+        loop {
+            let commands = self.uplink.handle(
+                Input::Tick {
+                    unsent: self.unsent,
+                },
+                now,
+            );
+            if commands.is_empty() {
+                return;
+            }
+            self.execute(milliseconds, commands, now);
+        }
+    }
+
+    /// Adds a line to the output for each command, and plays the spool, which sends batches of ten
+    /// alerts.
+    fn execute(&mut self, milliseconds: u64, commands: Vec<Command>, now: Instant) {
+        for command in commands {
+            let what = match command {
+                Command::Connect { address } => format!("connect {address}"),
+                Command::Disconnect { reason } => format!("disconnect: {reason}"),
+                Command::SendHeartbeat => "heartbeat".to_owned(),
+                Command::Ack { stream, through } => format!("ack {} {through}", stream.lane),
+                Command::Expect { stream, sequence } => {
+                    format!("expect {} {sequence}", stream.lane)
+                }
+                Command::Rewind(lane) => {
+                    self.next[lane.index()] = 1;
+                    format!("rewind {lane}")
+                }
+                Command::Send(lane) => {
+                    let first = self.next[lane.index()];
+                    self.next[lane.index()] = first + 10;
+                    let sent = Input::Sent {
+                        stream: stream(lane),
+                        end: Sequence(first + 10),
+                    };
+                    assert_eq!(self.uplink.handle(sent, now), []);
+                    format!("send {lane} {first}..{}", first + 10)
+                }
+            };
+            self.text += &format!("{milliseconds}ms {what}\n");
+        }
+    }
+}
+
+#[track_caller]
+fn check(script: &str, expected: Expect) {
+    let start = Instant::now();
+    let uplink = StateMachine::new(vec!["a:1".to_owned(), "b:1".to_owned()], start);
+    let mut setup = Setup {
+        uplink,
+        start,
+        unsent: [false; 3],
+        next: [1; 3],
+        text: String::new(),
+    };
+    script
+        .lines()
+        .map(str::trim)
+        .filter(|line| !line.is_empty())
+        .for_each(|line| setup.run(line));
+    expected.assert_eq(&setup.text);
+}
+
+#[test]
+fn urgent_lane_is_sent_first_and_the_window_is_limited() {
+    check(
+        "0ms tick
+         5ms connected
+         5ms unsent critical rest",
+        expect![[r#"
+            0ms connect a:1
+            5ms heartbeat
+            5ms send critical 1..11
+            5ms send critical 11..21
+            5ms send critical 21..31
+            5ms send critical 31..41
+            5ms send rest 1..11
+            5ms send rest 11..21
+            5ms send rest 21..31
+            5ms send rest 31..41
+        "#]],
+    );
+}
+
+#[test]
+fn members_of_the_cluster_are_tried_after_configured_addresses() {
+    // Each line of the script is an input with its time, and each line of the snapshot is a
+    // resulting command. `a:1` and `b:1` are configured. The second list of members replaces the
+    // first, so the `connect` lines go through a, b and d and back to a, and never to c.
+    // `disconnected 0` loses the connection and selects the shortest delay, which has passed at the
+    // next tick. Each loss rewinds the three lanes to their first unacked alert.
+    check(
+        "0ms tick
+         1ms connected
+         2ms members b:1 c:1
+         3ms members d:1 b:1
+         4ms disconnected 0
+       999ms tick
+      1000ms disconnected 0
+      9000ms tick
+      9001ms disconnected 0
+     30000ms tick",
+        expect![[r#"
+            0ms connect a:1
+            4ms rewind critical
+            4ms rewind important
+            4ms rewind rest
+            999ms connect b:1
+            1000ms rewind critical
+            1000ms rewind important
+            1000ms rewind rest
+            9000ms connect d:1
+            9001ms rewind critical
+            9001ms rewind important
+            9001ms rewind rest
+            30000ms connect a:1
+        "#]],
+    );
+}
+
+#[test]
+fn replaced_cluster_is_disconnected() {
+    check(
+        "0ms tick
+         1ms connected
+         1ms superseded
+         2ms unsent critical
+         3ms disconnected 0
+       999ms tick",
+        expect![[r#"
+            0ms connect a:1
+            1ms disconnect: its cluster was replaced by a recovered or restored one
+            3ms rewind critical
+            3ms rewind important
+            3ms rewind rest
+            999ms connect b:1
+        "#]],
+    );
+}
+
+#[test]
+fn ack_opens_the_window_by_whole_batches() {
+    check(
+        "0ms tick
+         0ms connected
+         0ms unsent critical
+         9ms ack critical 10
+         9ms tick
+        10ms ack critical 25
+        10ms tick",
+        expect![[r#"
+            0ms connect a:1
+            0ms heartbeat
+            0ms send critical 1..11
+            0ms send critical 11..21
+            0ms send critical 21..31
+            0ms send critical 31..41
+            9ms ack critical 10
+            9ms send critical 41..51
+            10ms ack critical 25
+            10ms send critical 51..61
+        "#]],
+    );
+}
+
+#[test]
+fn lost_connection_causes_another_address_and_retransmission() {
+    // Each line of the script is an input with its time, and each line of the snapshot is a
+    // resulting command. `unsent` names the lanes that have alerts from then on. A lane sends up to
+    // four batches of ten alerts without an ack. The connection is lost at 7 ms, which rewinds each
+    // lane to its first unacked alert. `disconnected 0` selects the shortest delay, 250 ms, so the
+    // agent connects to the next address at 257 ms, and sends the same batches again.
+    check(
+        "0ms tick
+         0ms connected
+         0ms unsent important
+         7ms disconnected 0
+       200ms tick
+       257ms tick
+       260ms connected
+       260ms tick",
+        expect![[r#"
+            0ms connect a:1
+            0ms heartbeat
+            0ms send important 1..11
+            0ms send important 11..21
+            0ms send important 21..31
+            0ms send important 31..41
+            7ms rewind critical
+            7ms rewind important
+            7ms rewind rest
+            257ms connect b:1
+            260ms heartbeat
+            260ms send important 1..11
+            260ms send important 11..21
+            260ms send important 21..31
+            260ms send important 31..41
+        "#]],
+    );
+}
+
+#[test]
+fn reconnect_delay_grows_to_a_limit_and_an_ack_resets_it() {
+    let start = Instant::now();
+    let mut uplink = StateMachine::new(vec!["a:1".to_owned()], start);
+    let mut now = start;
+    let mut delays = Vec::new();
+
+    // Connects, gets an ack if `is_acked`, loses the connection, and records the delay until the
+    // next attempt. The jitter selects the longest possible delay.
+    let mut fail = |uplink: &mut StateMachine, is_acked: bool| {
+        uplink.handle(Input::Tick { unsent: [true; 3] }, now);
+        uplink.handle(Input::Connected, now);
+        if is_acked {
+            uplink.handle(
+                Input::Acked {
+                    stream: stream(Lane::Rest),
+                    through: Sequence(1),
+                },
+                now,
+            );
+        }
+        uplink.handle(
+            Input::Disconnected {
+                jitter: Jitter::from_bits(u16::MAX),
+            },
+            now,
+        );
+        delays.push((uplink.next_tick(now) - now).as_millis());
+        now = uplink.next_tick(now);
+    };
+
+    // The longest delay is three times 250 ms after the first failure, and triples with each
+    // further one, up to the limit of 30 s. After an ack, it starts again at 750 ms.
+    for _ in 0..7 {
+        fail(&mut uplink, false);
+    }
+    fail(&mut uplink, true);
+    assert_eq!(delays, [750, 2250, 6750, 20250, 30000, 30000, 30000, 750]);
+}
+
+#[test]
+fn rejected_lane_is_paused_and_the_others_continue() {
+    // Each line of the script is an input with its time, and each line of the snapshot is a
+    // resulting command. `unsent` names the lanes that have alerts from then on. A lane sends up to
+    // four batches of ten alerts without an ack. At 3 ms, the lane `rest` is rejected with a pause
+    // of 300 ms, which the second rejection does not extend. At 5 ms, an ack up to sequence 10 lets
+    // the lane `critical` send another batch, but `rest` sends again only at 303 ms.
+    check(
+        "0ms tick
+         0ms connected
+         0ms unsent critical rest
+         3ms rejected rest 300
+         4ms rejected rest 300
+         5ms ack critical 10
+         5ms tick
+       302ms tick
+       303ms tick",
+        expect![[r#"
+            0ms connect a:1
+            0ms heartbeat
+            0ms send critical 1..11
+            0ms send critical 11..21
+            0ms send critical 21..31
+            0ms send critical 31..41
+            0ms send rest 1..11
+            0ms send rest 11..21
+            0ms send rest 21..31
+            0ms send rest 31..41
+            3ms rewind rest
+            5ms ack critical 10
+            5ms send critical 41..51
+            303ms send rest 1..11
+            303ms send rest 11..21
+            303ms send rest 21..31
+            303ms send rest 31..41
+        "#]],
+    );
+}
+
+#[test]
+fn expected_sequence_is_applied_before_the_lane_continues() {
+    check(
+        "0ms tick
+         0ms connected
+         0ms unsent important
+         1ms rejected important 0 21
+         2ms unsent",
+        expect![[r#"
+            0ms connect a:1
+            0ms heartbeat
+            0ms send important 1..11
+            0ms send important 11..21
+            0ms send important 21..31
+            0ms send important 31..41
+            1ms expect important 21
+            1ms rewind important
+        "#]],
+    );
+}
+
+#[test]
+fn expected_sequence_counts_only_for_a_batch_that_was_sent_after_the_last_ack() {
+    // Each line of the script is an input with its time, and each line of the snapshot is a
+    // resulting command. `unsent important` makes that lane send four batches, and `unsent` alone
+    // stops further ones. `rejected important 0 1` is a rejection that asks for a pause of 0 ms and
+    // expects sequence 1. The command `expect` passes that sequence to the spool.
+    //
+    // The ack at 1 ms answers the first batch, so three batches from before the ack are still
+    // unanswered. The next three rejections, two at 2 ms and one at 61 ms, count as their answers.
+    // The sequence in them may be out of date, so they cause no `expect`. Only the fourth
+    // rejection, at 121 ms, is for a batch from after the ack, and causes one.
+    check(
+        "0ms tick
+         0ms connected
+         0ms unsent important
+         1ms unsent
+         1ms ack important 10
+         2ms rejected important 0 1
+         2ms rejected important 0 1
+         60ms unsent important
+         60ms unsent
+         61ms rejected important 0 1
+         120ms unsent important
+         120ms unsent
+         121ms rejected important 0 1",
+        expect![[r#"
+            0ms connect a:1
+            0ms heartbeat
+            0ms send important 1..11
+            0ms send important 11..21
+            0ms send important 21..31
+            0ms send important 31..41
+            1ms ack important 10
+            2ms rewind important
+            60ms send important 1..11
+            60ms send important 11..21
+            60ms send important 21..31
+            60ms send important 31..41
+            61ms rewind important
+            120ms send important 1..11
+            120ms send important 11..21
+            120ms send important 21..31
+            120ms send important 31..41
+            121ms expect important 1
+            121ms rewind important
+        "#]],
+    );
+}
+
+#[test]
+fn aggregator_without_acks_is_disconnected() {
+    // Each line of the script is an input with its time, and each line of the snapshot is a
+    // resulting command. `unsent` names the lanes that have alerts from then on. A lane sends up to
+    // four batches of ten alerts without an ack. No batch is acked, so the agent disconnects once,
+    // after exactly 20 s. `disconnected 0` confirms that and selects the shortest delay, so the
+    // agent connects to the next address 250 ms later.
+    check(
+        "0ms tick
+         0ms connected
+         0ms unsent critical
+     19999ms tick
+     20000ms tick
+     20001ms tick
+     20001ms disconnected 0
+     20251ms tick",
+        expect![[r#"
+            0ms connect a:1
+            0ms heartbeat
+            0ms send critical 1..11
+            0ms send critical 11..21
+            0ms send critical 21..31
+            0ms send critical 31..41
+            19999ms heartbeat
+            20000ms disconnect: no ack within 20s
+            20001ms rewind critical
+            20001ms rewind important
+            20001ms rewind rest
+            20251ms connect b:1
+        "#]],
+    );
+}
+
+#[test]
+fn aggregator_that_only_rejects_is_disconnected() {
+    // Each line of the script is an input with its time, and each line of the snapshot is a
+    // resulting command. `unsent` names the lanes that have alerts from then on. A lane sends up to
+    // four batches of ten alerts without an ack. Each rejection asks for a pause of 60,000 ms,
+    // which the agent limits to 10 s. A rejection is no progress, so the agent disconnects after
+    // 20 s without an ack.
+    check(
+        "0ms tick
+         0ms connected
+         0ms unsent rest
+         1ms rejected rest 60000
+     10002ms unsent rest
+     10003ms rejected rest 60000
+     20000ms tick",
+        expect![[r#"
+            0ms connect a:1
+            0ms heartbeat
+            0ms send rest 1..11
+            0ms send rest 11..21
+            0ms send rest 21..31
+            0ms send rest 31..41
+            1ms rewind rest
+            10002ms heartbeat
+            10002ms send rest 1..11
+            10002ms send rest 11..21
+            10002ms send rest 21..31
+            10002ms send rest 31..41
+            10003ms rewind rest
+            20000ms disconnect: no ack within 20s
+        "#]],
+    );
+}
+
+#[test]
+fn idle_connection_stays_open_and_sends_heartbeats() {
+    check(
+        "0ms tick
+         0ms connected
+         0ms tick
+      9999ms tick
+     10000ms tick
+     60000ms tick
+     60001ms unsent critical
+     79999ms tick",
+        expect![[r#"
+            0ms connect a:1
+            0ms heartbeat
+            10000ms heartbeat
+            60000ms heartbeat
+            60001ms send critical 1..11
+            60001ms send critical 11..21
+            60001ms send critical 21..31
+            60001ms send critical 31..41
+            79999ms heartbeat
+        "#]],
+    );
+}
