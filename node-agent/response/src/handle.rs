@@ -6,7 +6,7 @@ use std::os::unix::net::UnixStream;
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
-use anyhow::{Context as _, anyhow};
+use anyhow::{Context as _, bail};
 use crossbeam_channel::{Receiver, Sender, bounded};
 use parking_lot::{Mutex, MutexGuard};
 use tiercel_agent_host::helper::child_command;
@@ -28,8 +28,6 @@ const START_TIMEOUT: Duration = Duration::from_secs(30);
 /// Limit for the commands that wait for the responder.
 const COMMANDS_MAX: usize = 256;
 
-const HAS_ENDED: &str = "the responder has ended, and its actions were undone; restart the agent";
-
 static RESPONDER_PID: OnceLock<u32> = OnceLock::new();
 
 /// Returns the PID of the responder on the host, if it was started.
@@ -44,6 +42,26 @@ pub fn report_problem(problem: &str) {
         COMPONENT,
         Some(format!("response is disabled: {problem}")),
     );
+}
+
+/// Why the responder made no decision. Users see the message after the name of the node.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+pub enum ResponseError {
+    #[error("its version does not know this action")]
+    UnknownAction,
+    #[error("its version does not know this target")]
+    UnknownTarget,
+    #[error("that action is no longer active")]
+    NotActive,
+    #[error("the responder has ended, and its actions were undone; restart the agent")]
+    Exited,
+    #[error("its responder is too busy")]
+    Busy,
+    #[error("its responder does not answer")]
+    Unresponsive,
+    /// The deadline has passed, but the action may still take effect.
+    #[error("it has not finished yet; the log of the incident will have the result")]
+    Pending,
 }
 
 /// A responder that is ready, before the agent has threads.
@@ -67,7 +85,10 @@ impl ResponderProcess {
         messages::send(&socket, &config.settings)?;
         let greeting: Greeting =
             messages::receive(&socket).context("the responder does not answer")?;
-        let (pid, status) = greeting.map_err(|reason| anyhow!(reason))?;
+        let (pid, status) = match greeting {
+            Greeting::Ready { pid, status } => (pid, status),
+            Greeting::Failed { reason } => bail!(reason),
+        };
         socket.set_read_timeout(None)?;
 
         RESPONDER_PID.get_or_init(|| pid);
@@ -136,11 +157,8 @@ impl ResponderHandle {
     }
 
     /// Returns the latest status of the responder, or why there is none.
-    pub(super) fn status(&self) -> Result<Status, String> {
-        self.shared()
-            .status
-            .clone()
-            .ok_or_else(|| HAS_ENDED.to_owned())
+    pub(super) fn status(&self) -> Result<Status, ResponseError> {
+        self.shared().status.clone().ok_or(ResponseError::Exited)
     }
 
     /// Records a decision that the agent has made itself.
@@ -161,12 +179,12 @@ impl ResponderHandle {
         }
     }
 
-    /// Sends a command, and waits for its record. The error is a text for the person who has asked.
+    /// Sends a command, and waits for its record.
     pub(super) fn ask(
         &self,
         command: impl FnOnce(ReplyNumber) -> Command,
         deadline: Instant,
-    ) -> Result<Record, String> {
+    ) -> Result<Record, ResponseError> {
         self.status()?;
         let (reply, replied) = bounded(1);
         let number = {
@@ -178,21 +196,20 @@ impl ResponderHandle {
         };
 
         let sent = self.commands.send_deadline(command(number), deadline);
-        let answer = sent
-            .map_err(|_| "its responder is too busy")
-            .and_then(|()| {
-                let late = "it has not finished yet; the log of the incident will have the result";
-                replied.recv_deadline(deadline).map_err(|_| late)
-            });
+        let answer = sent.map_err(|_| ResponseError::Busy).and_then(|()| {
+            replied
+                .recv_deadline(deadline)
+                .map_err(|_| ResponseError::Pending)
+        });
         self.shared().replies.remove(&number);
-        answer.map_err(str::to_owned)
+        answer
     }
 
     /// Updates the health component.
     pub fn report_health(&self) {
         let mut problems = self
             .status()
-            .map_or_else(|reason| vec![reason], |it| it.problems);
+            .map_or_else(|error| vec![error.to_string()], |it| it.problems);
         problems.extend_from_slice(&self.shared().idle_policies);
         let problem = (!problems.is_empty()).then(|| problems.join("; "));
         tiercel_agent_host::health::report_problem(COMPONENT, problem);
@@ -209,7 +226,7 @@ impl ResponderHandle {
     fn write_commands(&self, socket: &UnixStream, queued: &Receiver<Command>) {
         for command in queued {
             if let (Err(_), Command::Act(request)) = (messages::send(socket, &command), command) {
-                self.record(request.entry.ending(Verdict::failed(HAS_ENDED)));
+                self.record(request.entry.ending(Verdict::failed(ResponseError::Exited)));
             }
         }
     }
@@ -249,7 +266,7 @@ impl ResponderHandle {
     /// Ends the pauses that a dead responder has left behind, and records that. Isolations end by
     /// themselves when the responder exits, but a paused cgroup would stay frozen.
     fn undo_actions_of_dead_responder(&self) {
-        error!("{HAS_ENDED}");
+        error!("{}", ResponseError::Exited);
         match responder::undo_abandoned(&self.config.settings.directory) {
             Ok(entries) => entries.into_iter().for_each(|entry| self.record(entry)),
             Err(error) => error!(

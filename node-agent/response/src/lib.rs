@@ -27,7 +27,7 @@ mod responder;
 mod targets;
 
 pub use config::{Policy, Protect, ResponderSettings, ResponseConfig, RuleSelector};
-pub use handle::{ResponderHandle, ResponderProcess, report_problem, responder_pid};
+pub use handle::{ResponderHandle, ResponderProcess, ResponseError, report_problem, responder_pid};
 pub use policies::{Alerted, Policies};
 pub use responder::{list, obstacles, serve, undo_all, undo_leftovers};
 

@@ -9,9 +9,9 @@ use tiercel_detection::event::Process;
 use tiercel_proto::response::{Action, Record, Target};
 use tiercel_proto::v1;
 
-use super::ResponderHandle;
 use super::messages::{Cause, Command, Entry, Origin, Request, Verdict};
 use super::targets::{Suspect, targets_of};
+use super::{ResponderHandle, ResponseError};
 
 /// Limit for the command lines in an answer, and for the ancestors of a process.
 const COMMANDS_MAX: usize = 10;
@@ -25,9 +25,9 @@ impl ResponderHandle {
     pub fn offer(&self, origins: &[v1::OriginFields]) -> v1::ResponseOffer {
         let status = match self.status() {
             Ok(status) => status,
-            Err(problem) => {
+            Err(error) => {
                 return v1::ResponseOffer {
-                    problem,
+                    problem: error.to_string(),
                     ..Default::default()
                 };
             }
@@ -85,11 +85,9 @@ impl ResponderHandle {
         table: &[Arc<Process>],
         redactor: Option<&Redactor>,
         deadline: Instant,
-    ) -> Result<v1::ResponseResult, String> {
-        let action =
-            Action::parse(&wanted.action).ok_or("its version does not know this action")?;
-        let target =
-            Target::parse(&wanted.target).ok_or("its version does not know this target")?;
+    ) -> Result<v1::ResponseResult, ResponseError> {
+        let action = Action::parse(&wanted.action).ok_or(ResponseError::UnknownAction)?;
+        let target = Target::parse(&wanted.target).ok_or(ResponseError::UnknownTarget)?;
         let mut record = requested(wanted.id, action, wanted.requester);
         let is_preview = wanted.is_preview;
 
@@ -116,8 +114,8 @@ impl ResponderHandle {
         let entry = suspect.entry(record, target);
         let selection = match suspect.select(action, target, table) {
             Ok(selection) => selection,
-            Err(reason) => {
-                return Ok(self.decide_here(entry.ending(Verdict::refused(reason)), is_preview));
+            Err(error) => {
+                return Ok(self.decide_here(entry.ending(error.into()), is_preview));
             }
         };
 
@@ -152,11 +150,15 @@ impl ResponderHandle {
     ///
     /// # Errors
     /// If there is no decision before the deadline.
-    pub fn undo(&self, wanted: v1::Undo, deadline: Instant) -> Result<v1::ResponseResult, String> {
+    pub fn undo(
+        &self,
+        wanted: v1::Undo,
+        deadline: Instant,
+    ) -> Result<v1::ResponseResult, ResponseError> {
         let mut active = self.status()?.active.into_iter();
         let (entry, _) = active
             .find(|(entry, _)| entry.record.id == wanted.id)
-            .ok_or("that action is no longer active")?;
+            .ok_or(ResponseError::NotActive)?;
 
         let request = Box::new(requested(wanted.id, entry.record.action, wanted.requester));
         let decided = self.ask(|reply| Command::Undo { request, reply }, deadline)?;
@@ -167,7 +169,7 @@ impl ResponderHandle {
     ///
     /// # Errors
     /// If it has not before the deadline.
-    pub fn suspend(&self, is_suspended: bool, deadline: Instant) -> Result<(), String> {
+    pub fn suspend(&self, is_suspended: bool, deadline: Instant) -> Result<(), ResponseError> {
         const POLL_PAUSE: Duration = Duration::from_millis(10);
 
         let mut is_sent = false;
@@ -178,7 +180,7 @@ impl ResponderHandle {
             is_sent = is_sent || self.try_send(Command::Suspend(is_suspended));
             std::thread::sleep(POLL_PAUSE);
         }
-        Err("its responder does not answer".to_owned())
+        Err(ResponseError::Unresponsive)
     }
 
     /// Ends a request that has nothing for the responder to check.

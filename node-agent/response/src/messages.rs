@@ -21,8 +21,18 @@ pub(super) fn receive<T: DeserializeOwned>(socket: &UnixStream) -> io::Result<T>
     postcard::from_bytes(&helper::receive(socket)?).map_err(io::Error::other)
 }
 
-/// The PID of the responder on the host and its status, or why it cannot work.
-pub(super) type Greeting = Result<(u32, Status), String>;
+/// The first message from the responder.
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) enum Greeting {
+    /// `pid` is in the host's PID namespace.
+    Ready {
+        pid: u32,
+        status: Status,
+    },
+    Failed {
+        reason: String,
+    },
+}
 
 /// The fields of an origin, as in [`OriginFields`](tiercel_proto::v1::OriginFields).
 pub(super) type Origin = BTreeMap<String, String>;

@@ -166,9 +166,12 @@ impl Policies {
             };
             let entry = suspect.entry(record, target);
 
-            let selected = doubt
-                .clone()
-                .map_or_else(|| suspect.select(action, target, &table), Err);
+            let selected = match &doubt {
+                Some(reason) => Err(Verdict::refused(reason)),
+                None => suspect
+                    .select(action, target, &table)
+                    .map_err(Verdict::from),
+            };
             match selected {
                 Ok(selection) => self.responder.submit(Request {
                     entry,
@@ -176,9 +179,7 @@ impl Policies {
                     subject: suspect.subject(),
                     reach: selection.reach,
                 }),
-                Err(reason) => self
-                    .responder
-                    .record(entry.ending(Verdict::refused(reason))),
+                Err(verdict) => self.responder.record(entry.ending(verdict)),
             }
         }
     }

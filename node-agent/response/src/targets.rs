@@ -14,7 +14,7 @@ use tiercel_proto::response::{Action, Record, Target};
 use tiercel_proto::v1::OriginFields;
 
 use super::config::Protect;
-use super::messages::{ContainerNames, Entry, Identity, Instance, Reach, Subject};
+use super::messages::{ContainerNames, Entry, Identity, Instance, Reach, Subject, Verdict};
 use super::responder::protection;
 
 /// Limit for a command line in the description of a target.
@@ -31,6 +31,27 @@ pub(super) struct Suspect<'a> {
     pub(super) lineage: &'a [Arc<Process>],
     pub(super) redactor: Option<&'a Redactor>,
     pub(super) protect: &'a Protect,
+}
+
+/// Why an action cannot hit the requested target.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+pub(super) enum TargetError {
+    #[error("this action cannot target a {0}")]
+    WrongKind(Target),
+    #[error("the process is in no container")]
+    NoContainer,
+    #[error("the process belongs to no login")]
+    NoLogin,
+    #[error("the process has left the cgroup of its container; kill the process itself")]
+    LeftCgroup,
+    #[error("an image of the pod is in `response.protect.images`")]
+    ProtectedPod,
+}
+
+impl From<TargetError> for Verdict {
+    fn from(error: TargetError) -> Self {
+        Self::refused(error.to_string())
+    }
 }
 
 /// What an action would hit.
@@ -125,22 +146,22 @@ impl Suspect<'_> {
         }
     }
 
-    /// Finds what an action would hit. The error says why the process has no such target.
+    /// Finds what an action would hit.
     pub(super) fn select(
         self,
         action: Action,
         target: Target,
         table: &[Arc<Process>],
-    ) -> Result<Selection, String> {
+    ) -> Result<Selection, TargetError> {
         if !action.can_hit(target) {
-            return Err(format!("a {target} is no target for this action"));
+            return Err(TargetError::WrongKind(target));
         }
         match (target, &self.process.container) {
             _ if action == Action::Collect => Ok(self.evidence()),
             (Target::Process, _) => Ok(self.with_descendants(table)),
             (Target::Login, _) => self.login(table),
             (Target::Container, Some(container)) => self.container(action, container, table),
-            (Target::Container, None) => Err("the process is in no container".to_owned()),
+            (Target::Container, None) => Err(TargetError::NoContainer),
         }
     }
 
@@ -185,9 +206,9 @@ impl Suspect<'_> {
         }
     }
 
-    fn login(self, table: &[Arc<Process>]) -> Result<Selection, String> {
+    fn login(self, table: &[Arc<Process>]) -> Result<Selection, TargetError> {
         let origin = self.process.origin.as_deref().filter(|it| it.is_login());
-        let origin = origin.ok_or("the process belongs to no login")?;
+        let origin = origin.ok_or(TargetError::NoLogin)?;
         let is_member = |process: &Process| {
             let other = process.origin.as_deref();
             other.is_some_and(|other| is_same_login(origin, other))
@@ -244,11 +265,10 @@ impl Suspect<'_> {
         action: Action,
         container: &Container,
         table: &[Arc<Process>],
-    ) -> Result<Selection, String> {
+    ) -> Result<Selection, TargetError> {
         let of_pod = pod_cgroup(self.process, container).filter(|_| action == Action::Isolate);
         let cgroup = of_pod.or_else(|| container_cgroup(self.process, container));
-        let cgroup = cgroup
-            .ok_or("the process has left the cgroup of its container; kill the process itself")?;
+        let cgroup = cgroup.ok_or(TargetError::LeftCgroup)?;
 
         let members = Vec::from_iter(
             table
@@ -262,7 +282,7 @@ impl Suspect<'_> {
             .filter_map(|it| it.container.as_ref()?.image_repository.as_deref());
         if of_pod.is_some() && images.any(|image| self.protect.images.iter().any(|it| it == image))
         {
-            return Err("an image of the pod is in `response.protect.images`".to_owned());
+            return Err(TargetError::ProtectedPod);
         }
         Ok(Selection {
             reach: Reach::Container(cgroup.to_owned()),
@@ -396,7 +416,11 @@ mod tests {
 
     use super::*;
 
-    fn reach(action: Action, target: Target, table: &[Arc<Process>]) -> Result<String, String> {
+    fn reach(
+        action: Action,
+        target: Target,
+        table: &[Arc<Process>],
+    ) -> Result<String, TargetError> {
         let suspect = Suspect {
             process: &table[0],
             lineage: &[],

@@ -6,6 +6,7 @@
 
 mod processes;
 
+use std::io;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -13,7 +14,7 @@ use actix::Recipient;
 use tiercel_agent_capture::Scope;
 use tiercel_agent_host::time_debt::TimeDebt;
 use tiercel_agent_journal::Reader;
-use tiercel_agent_response::ResponderHandle;
+use tiercel_agent_response::{ResponderHandle, ResponseError};
 use tiercel_agent_uplink::RequestHandler;
 use tiercel_alert::Redactor;
 use tiercel_detection::event::Process;
@@ -32,6 +33,25 @@ const SEARCH_TIME_MAX: Duration = Duration::from_secs(3);
 /// core in the long run.
 const DEBT_FACTOR: u32 = 10;
 const DEBT_MAX: Duration = Duration::from_mins(5);
+
+/// Why a request has no answer. Users see the message after the name of the node.
+#[derive(Debug, thiserror::Error)]
+enum RequestError {
+    #[error("its journal is disabled")]
+    JournalDisabled,
+    #[error("it is still busy with an earlier search")]
+    SearchInProgress,
+    #[error("it has searched too much; try again in a minute")]
+    SearchBudget,
+    #[error("it cannot read its journal: {0}")]
+    Journal(io::Error),
+    #[error("it is too busy with events")]
+    Busy,
+    #[error("response is off on this node")]
+    ResponseOff,
+    #[error(transparent)]
+    Response(#[from] ResponseError),
+}
 
 /// The parts of the agent that requests read.
 #[derive(Debug)]
@@ -65,33 +85,33 @@ impl Requests {
         }
     }
 
-    fn search(&self, text: &str, deadline: Instant) -> Result<v1::JournalMatches, String> {
-        let reader = self.journal.as_ref().ok_or("its journal is disabled")?;
+    fn search(&self, text: &str, deadline: Instant) -> Result<v1::JournalMatches, RequestError> {
+        let reader = self.journal.as_ref().ok_or(RequestError::JournalDisabled)?;
 
         // A search on a disk that hangs must not keep further requests waiting.
         let turn = async { timeout_at(deadline.into(), self.debt.lock()).await };
         let Ok(mut debt) = Handle::current().block_on(turn) else {
-            return Err("it is still busy with an earlier search".to_owned());
+            return Err(RequestError::SearchInProgress);
         };
 
         let started = Instant::now();
         if debt.amount(started) > DEBT_MAX {
-            return Err("it has searched too much; try again in a minute".to_owned());
+            return Err(RequestError::SearchBudget);
         }
 
         let found =
             tiercel_agent_journal::search(reader, text, deadline.min(started + SEARCH_TIME_MAX));
         debt.add(started.elapsed() * DEBT_FACTOR, started);
-        found.map_err(|error| format!("it cannot read its journal: {error}"))
+        found.map_err(RequestError::Journal)
     }
 
-    fn process_table(&self, deadline: Instant) -> Result<Vec<Arc<Process>>, String> {
+    fn process_table(&self, deadline: Instant) -> Result<Vec<Arc<Process>>, RequestError> {
         let asking = async {
             let table = self.detect.send(ListProcesses);
             timeout_at(deadline.into(), table).await
         };
         let Ok(Ok(mut table)) = Handle::current().block_on(asking) else {
-            return Err("it is too busy with events".to_owned());
+            return Err(RequestError::Busy);
         };
 
         table.retain(|process| self.scope.permits_cgroup(&process.cgroup));
@@ -102,7 +122,7 @@ impl Requests {
         &self,
         wanted: &v1::ListProcesses,
         deadline: Instant,
-    ) -> Result<v1::RunningProcesses, String> {
+    ) -> Result<v1::RunningProcesses, RequestError> {
         let table = self.process_table(deadline)?;
         let responder = self.responder.as_ref();
         let mut answer =
@@ -118,20 +138,18 @@ impl Requests {
         Ok(answer)
     }
 
-    fn responder(&self) -> Result<&ResponderHandle, String> {
-        self.responder
-            .as_ref()
-            .ok_or_else(|| "response is off on this node".to_owned())
+    fn responder(&self) -> Result<&ResponderHandle, RequestError> {
+        self.responder.as_ref().ok_or(RequestError::ResponseOff)
     }
 
     fn respond(
         &self,
         wanted: v1::Respond,
         deadline: Instant,
-    ) -> Result<v1::ResponseResult, String> {
+    ) -> Result<v1::ResponseResult, RequestError> {
         let responder = self.responder()?;
         let table = self.process_table(deadline)?;
-        responder.respond(wanted, &table, self.redactor.as_ref(), deadline)
+        Ok(responder.respond(wanted, &table, self.redactor.as_ref(), deadline)?)
     }
 }
 
@@ -149,15 +167,16 @@ impl RequestHandler for Requests {
                 .map(agent_response::Kind::ResponseResult),
             agent_request::Kind::Undo(wanted) => self
                 .responder()
-                .and_then(|responder| responder.undo(wanted, deadline))
+                .and_then(|responder| Ok(responder.undo(wanted, deadline)?))
                 .map(agent_response::Kind::ResponseResult),
             // A node without a responder is as good as suspended.
             agent_request::Kind::SuspendResponse(wanted) => self
                 .responder
                 .as_ref()
                 .map_or(Ok(()), |it| it.suspend(wanted.is_suspended, deadline))
-                .map(|()| agent_response::Kind::Suspension(wanted)),
+                .map(|()| agent_response::Kind::Suspension(wanted))
+                .map_err(RequestError::from),
         };
-        answer.unwrap_or_else(agent_response::Kind::Error)
+        answer.unwrap_or_else(|error| agent_response::Kind::Error(error.to_string()))
     }
 }

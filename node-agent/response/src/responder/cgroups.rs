@@ -25,11 +25,11 @@ pub(super) struct Cgroup {
 }
 
 impl CgroupRoot {
-    pub(super) fn find() -> Result<Self, &'static str> {
+    /// Finds a writable cgroup v2 mount.
+    pub(super) fn find() -> Option<Self> {
         let is_writable =
             |root: &PathBuf| access(root.join("cgroup.procs"), Access::WRITE_OK).is_ok();
-        let root = cgroup_roots().find(is_writable).map(Self);
-        root.ok_or("the agent has no writable mount of cgroup v2")
+        cgroup_roots().find(is_writable).map(Self)
     }
 
     /// Returns the cgroup with a path such as `/system.slice/a.scope`, if it exists and is not the root.

@@ -137,7 +137,7 @@ pub fn undo_leftovers(directory: &Path) -> anyhow::Result<()> {
 
 /// The records stay in the ledger, from which the next responder reports them.
 fn undo_in(ledger: &mut Ledger, reason: &str) {
-    let root = CgroupRoot::find().ok();
+    let root = CgroupRoot::find();
     for active in ledger.active().to_vec() {
         let verdict = Verdict::new(Outcome::Undone, reason);
         ledger.undo(active.entry.record, verdict, root.as_ref(), 0);

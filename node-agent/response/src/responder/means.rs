@@ -5,8 +5,9 @@
 use std::collections::BTreeSet;
 
 use rustix::thread::{CapabilitySet, capabilities};
-use tiercel_agent_capture::{Isolation, Links, ProcessIter};
+use tiercel_agent_capture::{Isolation, Links, ProcessIter, ProcessIterError};
 use tiercel_agent_host::host_files::has_host_pids;
+use tiercel_proto::error::Chain;
 use tiercel_proto::response::{Action, Outcome};
 
 use super::cgroups::{Cgroup, CgroupRoot};
@@ -22,11 +23,28 @@ const NO_CGROUP_KILL: &str = "killing a container needs cgroup.kill (Linux 5.14)
 /// field is an error with the reason.
 #[derive(Debug)]
 pub(super) struct Means {
-    processes: Result<Processes, String>,
-    signals: Result<(), String>,
-    cgroups: Result<CgroupRoot, String>,
-    isolation: Result<Isolation, String>,
+    processes: Result<Processes, Unavailable>,
+    signals: Result<(), Unavailable>,
+    cgroups: Result<CgroupRoot, Unavailable>,
+    isolation: Result<Isolation, Unavailable>,
     own: OwnPids,
+}
+
+/// Why the responder cannot use a facility.
+#[derive(Debug, thiserror::Error)]
+enum Unavailable {
+    #[error("the agent was started without the capability {0}")]
+    Capability(&'static str),
+    #[error("the agent does not run in the PID namespace of the host")]
+    HostPids,
+    #[error("{}", Chain(.0))]
+    ProcessIter(ProcessIterError),
+    #[error("the agent has no writable mount of cgroup v2")]
+    Cgroups,
+    #[error("isolation is not permitted")]
+    IsolationNotPermitted,
+    #[error("failed to load the programs for isolation: {0:#}")]
+    Isolation(anyhow::Error),
 }
 
 /// An action whose target exists and is not protected.
@@ -64,7 +82,8 @@ pub fn obstacles(settings: &ResponderSettings) -> Vec<(Action, Option<String>)> 
 
     let obstacle = |action| {
         let of_kernel = (action == Action::Kill && lacks_cgroup_kill).then_some(NO_CGROUP_KILL);
-        means.obstacle(action).or(of_kernel).map(str::to_owned)
+        let unavailable = means.obstacle(action).map(ToString::to_string);
+        unavailable.or(of_kernel.map(str::to_owned))
     };
     settings
         .actions
@@ -75,32 +94,30 @@ pub fn obstacles(settings: &ResponderSettings) -> Vec<(Action, Option<String>)> 
 
 impl Means {
     pub(super) fn open(settings: &ResponderSettings) -> Self {
-        let holds = |capability, name: &str| {
+        let holds = |capability, name| {
             let is_held = capabilities(None).is_ok_and(|held| held.effective.contains(capability));
-            let reason = format!("the agent was started without the capability {name}");
-            is_held.then_some(()).ok_or(reason)
+            is_held.then_some(()).ok_or(Unavailable::Capability(name))
         };
 
         let processes = if has_host_pids() {
-            let loaded = ProcessIter::load_alone().map(Processes);
-            loaded.map_err(|error| format!("{:#}", anyhow::Error::new(error)))
+            ProcessIter::load_alone()
+                .map(Processes)
+                .map_err(Unavailable::ProcessIter)
         } else {
-            Err("the agent does not run in the PID namespace of the host".to_owned())
+            Err(Unavailable::HostPids)
         };
         let isolation = if settings.actions.contains(&Action::Isolate) {
             holds(CapabilitySet::NET_ADMIN, "NET_ADMIN").and_then(|()| {
-                Isolation::load(&settings.allowed_networks).map_err(|error| {
-                    format!("failed to load the programs for isolation: {error:#}")
-                })
+                Isolation::load(&settings.allowed_networks).map_err(Unavailable::Isolation)
             })
         } else {
-            Err("isolation is not permitted".to_owned())
+            Err(Unavailable::IsolationNotPermitted)
         };
 
         Self {
             processes,
             signals: holds(CapabilitySet::KILL, "KILL"),
-            cgroups: CgroupRoot::find().map_err(str::to_owned),
+            cgroups: CgroupRoot::find().ok_or(Unavailable::Cgroups),
             isolation,
             own: OwnPids([std::os::unix::process::parent_id(), std::process::id()]),
         }
@@ -110,7 +127,7 @@ impl Means {
         self.cgroups.as_ref().ok()
     }
 
-    fn obstacle(&self, action: Action) -> Option<&str> {
+    fn obstacle(&self, action: Action) -> Option<&Unavailable> {
         let needed = [
             self.processes.as_ref().err(),
             self.signals
@@ -126,7 +143,7 @@ impl Means {
                 .err()
                 .filter(|_| action == Action::Isolate),
         ];
-        needed.into_iter().flatten().next().map(String::as_str)
+        needed.into_iter().flatten().next()
     }
 
     /// Returns a sentence for each of these actions that cannot work.

@@ -63,10 +63,8 @@ pub fn serve() -> anyhow::Result<()> {
     let mut responder = match Responder::start(messages::receive(&socket)?, socket.try_clone()?) {
         Ok(responder) => responder,
         Err(error) => {
-            return Ok(messages::send(
-                &socket,
-                &Greeting::Err(format!("{error:#}")),
-            )?);
+            let reason = format!("{error:#}");
+            return Ok(messages::send(&socket, &Greeting::Failed { reason })?);
         }
     };
 
@@ -129,7 +127,11 @@ impl Responder {
 
     fn run(&mut self) -> io::Result<()> {
         self.reported = self.status();
-        messages::send(&self.agent, &Greeting::Ok((own_host_pid(), self.status())))?;
+        let greeting = Greeting::Ready {
+            pid: own_host_pid(),
+            status: self.status(),
+        };
+        messages::send(&self.agent, &greeting)?;
 
         // The previous run may have ended before its last records had reached the spool.
         for (receipt, entry) in self.ledger.unreported() {

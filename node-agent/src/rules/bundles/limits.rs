@@ -17,6 +17,17 @@ const TOLERANCE: f64 = 2.0;
 /// second.
 const DROPPED_MAX: f64 = 1_000.0;
 
+/// A bundle on trial has used too much of something.
+#[derive(Debug, thiserror::Error)]
+#[error("{found:.0} {what} in {seconds:.0} s (limit: {limit:.0} per minute, before: {before:.0})")]
+pub(super) struct LimitExceeded {
+    what: String,
+    found: f64,
+    seconds: f64,
+    limit: f64,
+    before: f64,
+}
+
 /// The usage in the last minute.
 #[derive(Debug, Default)]
 pub(super) struct Window(VecDeque<Usage>);
@@ -37,7 +48,7 @@ impl Window {
 
     /// Returns an error that says which limit of the bundle is exceeded, if any. The limits are per
     /// minute, but a shorter window can already exceed them.
-    pub(super) fn check(&self, baseline: &Self, bundle: &Bundle) -> Result<(), String> {
+    pub(super) fn check(&self, baseline: &Self, bundle: &Bundle) -> Result<(), LimitExceeded> {
         // Only a rule with alerts in the latest period can have newly exceeded its limit.
         if let Some(latest) = self.0.back() {
             for rule in latest.alerts.keys() {
@@ -64,7 +75,7 @@ impl Window {
         what: &str,
         additional: f64,
         value: &dyn Fn(&Usage) -> f64,
-    ) -> Result<(), String> {
+    ) -> Result<(), LimitExceeded> {
         let baseline_sum: f64 = baseline.0.iter().map(value).sum();
         let before = baseline_sum * MINUTE.div_duration_f64(baseline.elapsed());
         let limit = before * TOLERANCE + additional;
@@ -73,9 +84,12 @@ impl Window {
             return Ok(());
         }
 
-        let seconds = self.elapsed().as_secs_f64();
-        Err(format!(
-            "{found:.0} {what} in {seconds:.0} s (limit: {limit:.0} per minute, before: {before:.0})"
-        ))
+        Err(LimitExceeded {
+            what: what.to_owned(),
+            found,
+            seconds: self.elapsed().as_secs_f64(),
+            limit,
+            before,
+        })
     }
 }

@@ -18,7 +18,7 @@ use tiercel_proto::v1::{Bundle, BundleStatus, SignedBundle, UseBundle};
 use tokio::sync::watch;
 use tracing::{error, info, warn};
 
-use self::limits::Window;
+use self::limits::{LimitExceeded, Window};
 use super::files::LoadedRules;
 use super::loader::RuleLoader;
 use super::saved_file::{SavedFile, store};
@@ -141,9 +141,8 @@ impl Bundles {
     ) -> Step {
         self.accepted_file.retry();
 
-        // The error means that the bundle on trial has exceeded a limit. `fail` rolls it back.
-        if let Err(reason) = self.measure(usage) {
-            return self.fail(self.status().version, reason, loader);
+        if let Err(exceeded) = self.measure(usage) {
+            return self.fail(self.status().version, exceeded.to_string(), loader);
         }
 
         let Some(UseBundle {
@@ -203,8 +202,8 @@ impl Bundles {
     }
 
     /// Adds the usage to the trial or, without a trial, to the baseline. Accepts the bundle at the
-    /// end of its trial. The error says which limit the bundle has exceeded.
-    fn measure(&mut self, usage: Usage) -> Result<(), String> {
+    /// end of its trial.
+    fn measure(&mut self, usage: Usage) -> Result<(), LimitExceeded> {
         let Some(trial) = &mut self.trial else {
             self.baseline.add(usage);
             return Ok(());
