@@ -6,7 +6,9 @@
 
 SHELL := /bin/bash
 .DEFAULT_GOAL := help
-CARGO ?= cargo
+export CARGO ?= cargo
+# dev/setup.sh puts tools here if the system has no suitable version.
+export PATH := $(CURDIR)/.tools/path:$(PATH)
 # Programs for operators.
 PROGRAM_NAMES := tiercel-agent tiercel-aggregator tiercel-certs tiercelctl
 PROGRAMS := $(addprefix -p ,$(PROGRAM_NAMES))

@@ -1,13 +1,20 @@
 #!/usr/bin/env bash
-# Installs the missing dependencies for a purpose. It prints what it installs and never prompts.
+# Installs the missing dependencies for a purpose. The need_* functions make a plan, which is printed
+# before anything is installed. Only sudo may prompt.
+#
+# New services stay disabled, existing ones are not restarted, no package is removed, and the default
+# Rust toolchain doesn't change. What the distribution lacks goes to .tools.
 #
 #   setup.sh build|cross|test|test-all|lab|detection|docs|packages|release|test-packages|cluster|kernels|fuzz|check|bench
 set -euo pipefail
 
 readonly purpose=${1:-build}
 readonly rust_minimum=1.95
-tools=$(cd "$(dirname "$0")/.." && pwd -P)/.tools
-readonly tools
+root=$(cd "$(dirname "$0")/.." && pwd -P)
+readonly root tools=$root/.tools
+cd "$root"
+# The Makefile also puts .tools/path first. On Debian, only root has the sbin directories in PATH.
+PATH=$tools/path:$PATH:/usr/sbin:/sbin
 
 say() { printf 'setup: %s\n' "$*"; }
 fail() {
@@ -34,6 +41,25 @@ first_command() {
   return 1
 }
 
+descriptions=() steps=()
+plan() { # plan DESCRIPTION COMMAND...
+  descriptions+=("$1")
+  steps+=("$(printf '%q ' "${@:2}")")
+}
+
+run_plan() {
+  [ ${#steps[@]} -gt 0 ] || return 0
+  say "the following will be installed:"
+  printf '  - %s\n' "${descriptions[@]}" | fold --spaces --width=110 | sed '/^  - /!s/^/    /'
+
+  mkdir -p "$tools"/{bin,path}
+  local step
+  for step in "${!steps[@]}"; do
+    say "installing ${descriptions[step]%%:*}"
+    eval "${steps[step]}"
+  done
+}
+
 missing=()
 need() { # need COMMAND PACKAGE
   command -v "$1" >/dev/null || missing+=("$2")
@@ -41,6 +67,23 @@ need() { # need COMMAND PACKAGE
 
 need_postgresql() {
   [ -n "$(find /usr/lib/postgresql -name initdb -print -quit 2>/dev/null)" ] || missing+=(postgresql)
+}
+
+need_docker() {
+  need dockerd docker.io
+  need docker DOCKER_CLI
+  if grep -qs Y /sys/module/apparmor/parameters/enabled; then need apparmor_parser apparmor; fi
+}
+
+need_podman() { command -v podman >/dev/null || missing+=(podman catatonit netavark uidmap); }
+
+need_chromium() { # need_chromium PACKAGE
+  ! command -v chromium >/dev/null || return 0
+  if grep -qsx ID=ubuntu /etc/os-release; then
+    say "the browser tests need Chromium or Chrome; install one yourself, because Ubuntu's snap starts services"
+  else
+    missing+=("$1" fonts-liberation)
+  fi
 }
 
 # KERNELS and SCENARIOS are the variables of dev/kernels/test.sh.
@@ -63,7 +106,7 @@ need_packages() {
     need strip binutils
     need buildah buildah
     need git git
-    need npm npm
+    need runc runc
     need patchelf patchelf
     need rpmbuild rpm
   fi
@@ -76,17 +119,16 @@ need_packages() {
   fi
   if [ "$purpose" = cluster ]; then
     need containerd containerd
-    need podman podman
+    need_podman
     need ip iproute2
     need iptables iptables
     need docker-registry docker-registry
-    need chromium chromium
-    need npm npm
+    need_chromium chromium
     need openssl openssl
     [ -e /usr/lib/cni/bridge ] || missing+=(containernetworking-plugins)
   fi
   if [ "$purpose" = test-packages ]; then
-    need dockerd docker.io
+    need_docker
     need ip iproute2
     need mmdebstrap mmdebstrap
     need systemd-nspawn systemd-container
@@ -137,16 +179,16 @@ need_packages() {
     need unshare util-linux
   fi
   if [ "$purpose" = test-all ]; then
-    need clickhouse-server clickhouse-server
+    need clickhouse-server CLICKHOUSE
     need influxd influxdb
     need rabbitmq-server rabbitmq-server
   fi
   if [ "$purpose" = test ] || [ "$purpose" = test-all ]; then
     need runc runc
-    need podman podman
+    need_podman
     need containerd containerd
     need docker-registry docker-registry
-    need dockerd docker.io
+    need_docker
     need lxc-execute lxc
     need bindfs bindfs
     need systemd-nspawn systemd-container
@@ -177,11 +219,8 @@ need_packages() {
     need nats-server nats-server
     need mosquitto mosquitto
     need pip3 python3-pip
-    if ! first_command chromium-headless-shell chromium >/dev/null; then missing+=(CHROMIUM); fi
-  fi
-  if [ "$purpose" = test ] || [ "$purpose" = test-all ] || [ "$purpose" = check ]; then
-    need node nodejs
-    need npm npm
+    need fusermount fuse3
+    first_command chromium-headless-shell chromium-browser google-chrome >/dev/null || need_chromium CHROMIUM
   fi
   if [ "$purpose" = check ]; then
     need git git
@@ -196,6 +235,8 @@ how_to_install() {
   local names=" ${missing[*]} "
   names=${names/ CLANG / clang llvm }
   names=${names/ CHROMIUM / chromium }
+  names=${names/ DOCKER_CLI / docker-cli }
+  names=${names/ CLICKHOUSE / clickhouse-server }
   if [ "$purpose" = build ] && command -v dnf >/dev/null; then
     names=${names/ build-essential / gcc }
     echo "run \`sudo dnf install${names/ libbpf-dev / libbpf-devel }\`, and repeat the command" | sed 's/ `,/`,/'
@@ -204,32 +245,48 @@ how_to_install() {
   fi
 }
 
-install_packages() {
-  [ ${#missing[@]} -eq 0 ] && return 0
+# Prints the first of these packages that the distribution has.
+first_package() {
+  local name
+  for name in "$@"; do [[ $(LC_ALL=C apt-cache policy "$name") =~ Candidate:\ [0-9] ]] && {
+    echo "$name"
+    return 0
+  }; done
+  return 1
+}
+
+# Recommended packages would add daemons such as Avahi and the Prometheus node exporter.
+readonly apt_options=(--no-install-recommends --no-remove --no-upgrade)
+
+plan_packages() {
+  [ ${#missing[@]} -gt 0 ] || return 0
   command -v apt-get >/dev/null || fail "$(how_to_install)"
   update_package_lists
-  local packages=() package candidate
+
+  local packages=() package
   for package in "${missing[@]}"; do
-    if [ "$package" = CLANG ]; then
-      for candidate in clang-{19,18,17,16,15,14} clang; do
-        if apt-cache show "$candidate" >/dev/null 2>&1; then
-          package=$candidate
-          break
-        fi
-      done
-      [ "$package" = clang ] || packages+=("${package/clang/llvm}")
-    fi
-    if [ "$package" = CHROMIUM ]; then
-      # The tests are faster with the headless shell, which Ubuntu does not have.
-      package=chromium-headless-shell
-      apt-cache show "$package" >/dev/null 2>&1 || package=chromium
-    fi
-    packages+=("$package")
+    case $package in
+      CLANG)
+        package=$(first_package clang-{19,18,17,16,15,14} clang)
+        packages+=("${package/clang/llvm}")
+        ;;
+      # The tests are faster with the headless shell.
+      CHROMIUM) package=$(first_package chromium-headless-shell chromium) ;;
+      DOCKER_CLI) package=$(first_package docker-cli docker.io) ;;
+      CLICKHOUSE) package=$(first_package clickhouse-server) || say "this distribution has no clickhouse-server" ;;
+      mmdebstrap) packages+=(arch-test debian-archive-keyring gpg) ;;
+    esac
+    [ -z "$package" ] || packages+=("$package")
   done
-  # Compilers recommend 450 MB of libraries that the build does not use. Container engines need their recommendations.
-  local options=()
-  [ "$purpose" != build ] || options=(--no-install-recommends)
-  apt_install "${options[@]}" "${packages[@]}"
+  [ ${#packages[@]} -gt 0 ] || return 0
+
+  local changes new upgraded
+  changes=$(apt-get install --simulate "${apt_options[@]}" "${packages[@]}") ||
+    fail "$changes"$'\n'"the required packages conflict with this system; use a virtual machine"
+  new=$(awk '$1 == "Inst" && $3 !~ /^\[/ { print $2 }' <<<"$changes" | sort | xargs)
+  upgraded=$(awk '$1 == "Inst" && $3 ~ /^\[/ { print $2 }' <<<"$changes" | sort | xargs)
+  plan "system packages, with their services disabled: $new${upgraded:+$'\n'They require upgrades of: $upgraded}" \
+    apt_install "${packages[@]}"
 }
 
 update_package_lists() {
@@ -239,9 +296,25 @@ update_package_lists() {
   are_lists_updated=yes
 }
 
-apt_install() { # apt_install [OPTION...] PACKAGE...
-  say "installing: $*"
-  as_root env DEBIAN_FRONTEND=noninteractive apt-get install -y -qq "$@" >/dev/null
+apt_install() { # apt_install PACKAGE...
+  # An existing postgresql.service would start the default cluster at the next boot.
+  local no_cluster=/etc/postgresql-common/createcluster.d/tiercel-setup.conf
+  if [[ " $* " == *" postgresql "* ]]; then
+    as_root mkdir -p "${no_cluster%/*}"
+    echo 'create_main_cluster = false' | as_root tee "$no_cluster" >/dev/null
+  fi
+
+  # SYSTEMD_OFFLINE makes systemctl ignore requests to start, stop or restart a service. Unlike a
+  # policy-rc.d file, it affects only this command and cannot be left behind.
+  local log=$tools/apt.log
+  as_root env DEBIAN_FRONTEND=noninteractive SYSTEMD_OFFLINE=1 NEEDRESTART_SUSPEND=1 \
+    apt-get install -y -qq "${apt_options[@]}" -o DPkg::Options::=--force-confold \
+    -o "DPkg::Pre-Install-Pkgs::=$(printf %q "$root/dev/disable-new-services.sh")" "$@" >"$log" 2>&1 ||
+    fail "apt-get failed; $log ends with:"$'\n'"$(tail "$log")"
+
+  as_root rm -f "$no_cluster"
+  [ ! -d /run/systemd/system ] || as_root systemctl daemon-reload
+  say "any new services are disabled; to use one yourself, run 'sudo systemctl enable --now NAME'"
 }
 
 version_at_least() { [ "$(printf '%s\n%s\n' "$2" "$1" | sort -V | head -n 1)" = "$2" ]; }
@@ -251,57 +324,72 @@ rust_is_good() {
     version_at_least "$(rustc --version | awk '{print $2}')" "$rust_minimum"
 }
 
-install_rust() {
-  rust_is_good && return 0
-  if command -v apt-get >/dev/null; then
+need_rust() {
+  ! rust_is_good || return 0
+  local hint="Rust $rust_minimum or newer is required; install it from https://rustup.rs and try again"
+
+  if ! command -v rustup >/dev/null; then
+    # These packages would replace an existing compiler.
+    ! command -v rustc >/dev/null && command -v apt-get >/dev/null || fail "$hint"
     update_package_lists
-    if apt-cache show rustup >/dev/null 2>&1; then
-      apt_install rustup
-      rustup toolchain install stable --profile minimal --component clippy,rustfmt
-      rustup default stable
-    elif version_at_least "$(apt-cache policy rustc-web | awk '/Candidate/ {print $2}')" "$rust_minimum"; then
-      apt_install rustc-web cargo-web
+    if ! first_package rustup >/dev/null; then
+      version_at_least "$(LC_ALL=C apt-cache policy rustc-web | awk '/Candidate/ {print $2}')" "$rust_minimum" || fail "$hint"
+      plan "Rust: rustc-web cargo-web" apt_install rustc-web cargo-web
+      return
     fi
+    plan rustup apt_install rustup
   fi
-  rust_is_good || fail "Rust $rust_minimum or newer is required; install it from https://rustup.rs and repeat"
+  plan "Rust $rust_minimum, as a rustup override for this checkout" install_toolchain
+}
+
+install_toolchain() {
+  rustup toolchain install "$rust_minimum" --no-self-update --profile minimal --component clippy,rustfmt
+  rustup override set "$rust_minimum" --path "$root"
 }
 
 need_cargo_tool() { # need_cargo_tool SUBCOMMAND CRATE
-  cargo "$1" --version >/dev/null 2>&1 && return 0
-  say "installing: $2 (compiles for a few minutes)"
-  cargo install --locked --quiet "$2"
+  cargo "$1" --version >/dev/null 2>&1 || plan "$2 with Cargo (takes a few minutes)" cargo install --locked --quiet "$2"
 }
 
 # Emulators of AWS, Google Cloud Storage and Kafka, an OTLP collector, a generator of gRPC clients, a fuzzer for the REST API,
 # the schemas of Kubernetes, and ClickHouse: Debian's is too old for the history. Each package is from its own makers.
-install_python_tools() {
+need_python_tools() {
   local packages=('moto[s3]==5.2.7' flask flask-cors gcp-storage-emulator==2026.7.19 confluent-kafka==2.16.1 rotel==0.0.1a15
     grpcio-tools==1.86.0 schemathesis==4.32.5 kubernetes-validate==1.37.0 chdb-core==26.11.1)
-  ! is_installed "$tools" "${packages[@]}" || return 0
-  say "installing: ${packages[*]}"
+  is_installed "$tools" "${packages[@]}" || plan "Python packages in .tools: ${packages[*]}" install_python_packages "${packages[@]}"
+}
+
+install_python_packages() { # install_python_packages PACKAGE...
   python3 -m venv "$tools"
-  "$tools/bin/pip" install --quiet "${packages[@]}"
+  "$tools/bin/pip" install --quiet "$@"
   ln -sf "$(find "$tools/lib" -name rotel-agent)" "$tools/bin/rotel-agent"
-  echo "${packages[*]}" >"$tools/installed"
+  echo "$*" >"$tools/installed"
 }
 
-# Small servers for the tests of receivers that only conda-forge has.
-install_small_servers() {
-  if need_conda_packages small-servers ntfy=2 mailpit=1; then
-    ln -sf ../small-servers/bin/{ntfy,mailpit} "$tools/bin"
-  else
-    say "ntfy and Mailpit are not available; their tests will be skipped"
-  fi
+need_large_servers() { need_conda_packages servers opensearch=3 minio-server=2025 kubernetes-server=1.34 etcd; }
+
+need_nextest() { command -v cargo-nextest >/dev/null || need_conda_packages nextest cargo-nextest=0.9; }
+
+# Debian 12 and Ubuntu 24.04 have only Node.js 18.
+need_node() {
+  command -v npm >/dev/null && version_at_least "$(node --version)" v20.19 || need_conda_packages node nodejs=22
 }
 
-# Large servers for `make test-all` and the benchmarks that only conda-forge has.
-install_large_servers() {
-  if need_conda_packages servers opensearch=3 minio-server=2025 kubernetes-server=1.34 etcd; then
-    ln -sf ../servers/bin/{minio,kube-apiserver,etcd} "$tools/bin"
-    ln -sf ../../dev/opensearch.sh "$tools/bin/opensearch"
-  else
-    say "OpenSearch, MinIO and Kubernetes are not available; their tests will be skipped"
-  fi
+need_compat_data() {
+  [ -d "${TIERCEL_COMPAT_DIR:-.compat-data}" ] || plan "Falco's rules and captures in .compat-data" download_compat_data
+}
+
+download_compat_data() { dev/compat-data.sh || say "the download failed; tests that need this data will be skipped"; }
+
+# An AppArmor profile, such as Ubuntu's for rsyslog, keeps a server from reading a test's
+# configuration. Profiles apply to a path, so the tests run a copy.
+copy_confined_servers() {
+  local server
+  for server in rsyslogd mosquitto; do
+    if compgen -G "/etc/apparmor.d/*$server" >/dev/null && ! cmp -s {/usr/sbin,"$tools/bin"}/$server; then
+      install "/usr/sbin/$server" "$tools/bin"
+    fi
+  done
 }
 
 # Whether the last installation to this directory had the same packages.
@@ -309,20 +397,56 @@ is_installed() { [ "$(cat "$1/installed" 2>/dev/null)" = "${*:2}" ]; } # is_inst
 
 # Installs programs that Debian 12 does not have to .tools/NAME/bin.
 need_conda_packages() { # need_conda_packages NAME PACKAGE...
+  ! is_installed "$tools/$1" "${@:2}" || return 0
+  if ! command -v micromamba >/dev/null && [[ ${steps[*]} != *install_micromamba* ]]; then
+    plan "micromamba in .tools/path" install_micromamba
+  fi
+  plan "conda-forge packages in .tools/$1: ${*:2}" install_conda_packages "$@"
+}
+
+install_conda_packages() { # install_conda_packages NAME PACKAGE...
   local prefix=$tools/$1 verb=create
-  ! is_installed "$prefix" "${@:2}" || return 0
-  command -v micromamba >/dev/null || {
-    say "micromamba is required to install: ${*:2}"
-    return 1
-  }
-  say "installing: ${*:2}"
   [ ! -d "$prefix/conda-meta" ] || verb=install
-  micromamba "$verb" --yes --quiet --prefix "$prefix" --channel conda-forge "${@:2}" >/dev/null &&
-    echo "${*:2}" >"$prefix/installed"
+  MAMBA_ROOT_PREFIX=${MAMBA_ROOT_PREFIX:-$tools/mamba} \
+    micromamba "$verb" --yes --quiet --prefix "$prefix" --channel conda-forge "${@:2}" >/dev/null || {
+    # conda-forge doesn't have every test server for every architecture.
+    [[ $1 == *servers ]] || fail "failed to install ${*:2}"
+    say "failed to install ${*:2}; their tests will be skipped"
+    return
+  }
+
+  case $1 in
+    nextest) ln -sf ../nextest/bin/cargo-nextest "$tools/path" ;;
+    node) ln -sf ../node/bin/{node,npm,npx} "$tools/path" ;;
+    openssh) ln -sf ../openssh/bin/sshd "$tools/bin" ;;
+    small-servers) ln -sf ../small-servers/bin/{ntfy,mailpit} "$tools/bin" ;;
+    servers)
+      ln -sf ../servers/bin/{minio,kube-apiserver,etcd} "$tools/bin"
+      ln -sf ../../dev/opensearch.sh "$tools/bin/opensearch"
+      ;;
+  esac
+  hash -r
+  echo "${*:2}" >"$prefix/installed"
+}
+
+install_micromamba() {
+  local release=https://github.com/mamba-org/micromamba-releases/releases/download/2.9.0-0
+  local download=$tools/micromamba.download hint="install micromamba yourself and try again" platform sha256
+  case $(uname -m) in
+    x86_64) platform=linux-64 sha256=366cd9cd8be14df1ab8ed50352a82111082a36686b2d389fdb79a92c3fafb3e3 ;;
+    aarch64) platform=linux-aarch64 sha256=9f93b974adcb4d166996af969b6cd371287d1a3e52733704727884d9b74cb7a7 ;;
+    *) fail "unsupported architecture $(uname -m); $hint" ;;
+  esac
+
+  curl --fail --silent --show-error --location --max-time 600 --output "$download" "$release/micromamba-$platform" ||
+    fail "failed to download micromamba; $hint"
+  sha256sum --check --status <<<"$sha256  $download" || fail "$download has the wrong checksum; $hint"
+  chmod +x "$download"
+  mv "$download" "$tools/path/micromamba"
 }
 
 # Package lists that include arm64, for APT_CONFIG=.tools/apt/config. Those of the machine stay as they are.
-need_arm64_lists() {
+update_arm64_lists() {
   mkdir -p "$tools"/apt/{lists,archives}/partial
   printf '%s;\n' "Dir::State::Lists \"$tools/apt/lists\"" "Dir::Cache \"$tools/apt\"" 'Debug::NoLocking "true"' \
     'APT::Sandbox::User "root"' 'APT::Architectures { "amd64"; "arm64"; }' >"$tools/apt/config"
@@ -332,11 +456,14 @@ need_arm64_lists() {
 # The standard library for arm64 must be from the same build as the compiler. If rustup does not have it, Debian's
 # compiler is unpacked to .tools/rust, where only dev/cross.sh uses it.
 need_rust_for_arm64() {
+  [ -d "$(rustc --print target-libdir --target aarch64-unknown-linux-gnu 2>/dev/null)" ] || [ -x "$tools/rust/rustc" ] ||
+    plan "Rust for arm64" install_rust_for_arm64
+}
+
+install_rust_for_arm64() {
   local target=aarch64-unknown-linux-gnu rust=$tools/rust libraries
-  [ ! -d "$(rustc --print target-libdir --target $target)" ] && [ ! -x "$rust/rustc" ] || return 0
-  say "installing: Rust for arm64"
   ! rustup target add $target 2>/dev/null || return 0
-  need_arm64_lists
+  update_arm64_lists
   rm -rf "$rust"
   mkdir -p "$rust"
   (
@@ -358,9 +485,11 @@ END
 
 # Unpacks qemu to .tools/qemu, because its package conflicts with other versions of qemu-utils.
 need_qemu() { # need_qemu PACKAGE PROGRAM
+  PATH=$PATH:$tools/qemu command -v "$2" >/dev/null || plan "$1 in .tools/qemu" install_qemu "$@"
+}
+
+install_qemu() { # install_qemu PACKAGE PROGRAM
   local qemu=$tools/qemu
-  ! PATH=$PATH:$qemu command -v "$2" >/dev/null || return 0
-  say "installing: qemu"
   rm -rf "${qemu:?}/$2.root"
   mkdir -p "$qemu"
   mmdebstrap --quiet --variant=extract --include="$1" bookworm "$qemu/$2.root" \
@@ -376,21 +505,18 @@ END
 
 need_images() { # need_images NAME...
   local build name
-  build=$(dirname "$0")/hosts/build-image.sh
+  build=dev/hosts/build-image.sh
   mkdir -p "$tools/images"
-  for name in "$@"; do "$build" --check "$name" || as_root "$build" "$name"; done
+  for name in "$@"; do "$build" --check "$name" || plan "the test host image $name" as_root "$build" "$name"; done
 }
 
 need_mdbook() { command -v mdbook >/dev/null || need_conda_packages mdbook mdbook=0.5; }
 
 # Packages for the tests of the web UI.
-install_web_packages() {
-  local web
-  web=$(realpath "$(dirname "$0")/../aggregator/web")
-  [ ! "$web/node_modules/.package-lock.json" -nt "$web/package-lock.json" ] || return 0
-  say "installing: npm packages of the web UI"
-  (cd "$web" && npm ci --silent --no-audit --no-fund) ||
-    say "npm packages are not available; the tests of the web UI will be skipped"
+need_web_packages() {
+  need_node
+  [ aggregator/web/node_modules/.package-lock.json -nt aggregator/web/package-lock.json ] ||
+    plan "npm packages in aggregator/web/node_modules" env --chdir=aggregator/web npm ci --silent --no-audit --no-fund
 }
 
 # Installs what deploy/packages/compile.sh needs besides the compilers: cargo-auditable, and the headers and libraries of an
@@ -399,8 +525,7 @@ need_compile_tools() { # need_compile_tools ARCHITECTURE...
   local -A sysroots=([amd64]=sysroot_linux-64 [arm64]=sysroot_linux-aarch64)
   local architecture
   for architecture in "$@"; do
-    need_conda_packages "glibc-$architecture" "${sysroots[$architecture]}=2.17" ||
-      fail "the programs of packages are linked with glibc 2.17 from conda-forge, which could not be installed"
+    need_conda_packages "glibc-$architecture" "${sysroots[$architecture]}=2.17"
   done
   need_cargo_tool auditable cargo-auditable
 }
@@ -409,7 +534,6 @@ need_compile_tools() { # need_compile_tools ARCHITECTURE...
 # package is where scanners look for it in an image without dpkg.
 install_system_files() { # install_system_files ARCHITECTURE
   local system=$tools/system/$1 package runtime
-  say "installing: C library, BusyBox, CA certificates and time zones for $1"
   rm -rf "$system" "$system.new"
   mkdir -p "$system.new/var/lib/dpkg/status.d"
   # It contains the copyright file of libgcc-s1.
@@ -426,19 +550,26 @@ install_system_files() { # install_system_files ARCHITECTURE
   mv "$system.new" "$system"
 }
 
+install_release_system_files() {
+  local architecture
+  update_arm64_lists
+  for architecture in amd64 arm64; do APT_CONFIG=$tools/apt/config install_system_files $architecture; done
+}
+
 # The npm packages that are part of the web UI, for their licences.
+need_bundled_web_packages() {
+  need_node
+  cmp -s aggregator/web/package-lock.json "$tools/web/installed" || plan "npm packages in .tools/web" install_bundled_web_packages
+}
+
 install_bundled_web_packages() {
-  local web
-  web=$(realpath "$(dirname "$0")/../aggregator/web")
-  ! cmp -s "$web/package-lock.json" "$tools/web/installed" || return 0
-  say "installing: npm packages that the web UI contains"
-  install -D -m 644 -t "$tools/web" "$web"/package{,-lock}.json
+  install -D -m 644 -t "$tools/web" aggregator/web/package{,-lock}.json
   (cd "$tools/web" && npm ci --silent --omit=dev --ignore-scripts --no-audit --no-fund && cp package-lock.json installed)
 }
 
 need_packages
-install_packages
-install_rust
+plan_packages
+need_rust
 case $purpose in
   build) ;;
   cross) need_rust_for_arm64 ;;
@@ -449,57 +580,57 @@ case $purpose in
     if boots_arm64; then need_qemu qemu-system-arm qemu-system-aarch64; fi
     if runs_rust_tests_on_arm64; then
       # Without systemd, nothing has registered the emulator.
-      arch-test arm64 >/dev/null || as_root update-binfmts --enable qemu-aarch64
+      arch-test arm64 >/dev/null 2>&1 || plan "a binfmt handler for arm64" as_root update-binfmts --enable qemu-aarch64
     fi
     ;;
-  docs) need_mdbook || cargo install --locked --quiet mdbook ;;
+  docs) need_mdbook ;;
   packages)
     need_compile_tools "$(dpkg --print-architecture)"
-    install_bundled_web_packages
+    need_bundled_web_packages
     update_package_lists
-    install_system_files "$(dpkg --print-architecture)"
+    plan "base files for images in .tools/system" install_system_files "$(dpkg --print-architecture)"
     ;;
   release)
     need_compile_tools amd64 arm64
     need_conda_packages release cosign=3.0 syft=1 kubernetes-helm=4
-    install_bundled_web_packages
-    need_arm64_lists
-    for architecture in amd64 arm64; do APT_CONFIG=$tools/apt/config install_system_files $architecture; done
+    need_bundled_web_packages
+    plan "base files for images in .tools/system" install_release_system_files
     ;;
   test-packages)
     need_images debian-11 debian-12
     docker compose version >/dev/null 2>&1 || need_conda_packages compose docker-compose
     ;;
   cluster)
-    need_cargo_tool nextest cargo-nextest
+    need_nextest
     need_conda_packages cluster kubernetes=1.34 kubernetes-helm etcd coredns traefik=3 prometheus # Debian's has no discovery for Kubernetes
-    install_web_packages
+    need_web_packages
     ;;
   bench)
-    install_python_tools
-    install_large_servers
+    need_python_tools
+    need_large_servers
     ;;
   test | test-all)
-    need_cargo_tool nextest cargo-nextest
-    install_python_tools
-    install_small_servers
-    [ "$purpose" = test ] || install_large_servers
+    need_nextest
+    need_python_tools
+    need_conda_packages small-servers ntfy=2 mailpit=1
+    [ "$purpose" = test ] || need_large_servers
     need_images detection-quick
     [ "$purpose" = test ] || need_images lab
-    command -v helm >/dev/null || need_conda_packages kubernetes kubernetes-helm ||
-      say "helm is not available; the tests of the chart will be skipped"
+    command -v helm >/dev/null || need_conda_packages kubernetes kubernetes-helm
     # Debian's package would start a server that listens on all addresses.
-    need_conda_packages openssh openssh=10 && ln -sf ../openssh/bin/sshd "$tools/bin" ||
-      say "OpenSSH is not available; the test of logins will be skipped"
-    install_web_packages
-    need_mdbook || say "mdbook is not available; the tests will not build the book"
+    need_conda_packages openssh openssh=10
+    need_web_packages
+    need_mdbook
+    need_compat_data
     ;;
   fuzz) need_cargo_tool fuzz cargo-fuzz ;;
   check)
-    command -v cargo-deny >/dev/null || need_conda_packages deny cargo-deny=0.19 || need_cargo_tool deny cargo-deny
-    command -v actionlint >/dev/null || need_conda_packages actionlint actionlint=1 ||
-      say "actionlint is not available; the workflow will not be checked"
-    install_web_packages
+    command -v cargo-deny >/dev/null || need_conda_packages deny cargo-deny=0.19
+    command -v actionlint >/dev/null || need_conda_packages actionlint actionlint=1
+    need_web_packages
     ;;
   *) fail "unknown purpose '$purpose': expected build, cross, test, test-all, lab, detection, docs, packages, release, test-packages, cluster, kernels, fuzz, check or bench" ;;
 esac
+
+run_plan
+if [ "$purpose" = test ] || [ "$purpose" = test-all ]; then copy_confined_servers; fi
