@@ -1,6 +1,6 @@
 # On a new Debian or Ubuntu machine:
 #   make demo    install dependencies, build, start one aggregator and one agent, show an incident
-#   make test    test every feature, with real BPF programs, clusters and a browser (as root)
+#   make test    test every feature, with real BPF programs, clusters and a browser (uses sudo)
 # With only a compiler:
 #   make test-unit
 
@@ -89,18 +89,14 @@ lifecycle: ## create, change, restore and upgrade a cluster, showing each comman
 	$(CARGO) build --locked $(PROGRAMS)
 	@dev/lifecycle/lifecycle.sh
 
-# The tests start the programs, so both are built. .config/nextest.toml divides the tests.
-BUILD_TESTS := $(CARGO) build --workspace --bins --tests --locked
-
-test: ## test every feature (as root)
+test: ## test every feature (uses sudo); TEST_ARGS takes nextest filters
 	@dev/setup.sh test
-	$(BUILD_TESTS)
-	$(CARGO) nextest run --workspace --locked --no-fail-fast
+	@dev/test.sh default $(TEST_ARGS)
 
-test-all: ## run the same tests, and more seeds, an upgrade, the workloads, two kernels and those with large servers of others (as root)
+test-all: ## also run the slow tests: more seeds, an upgrade, large third-party services, workloads and two kernels
 	@dev/setup.sh test-all
-	$(BUILD_TESTS)
-	TIERCEL_SIMULATION_SEEDS=16 $(CARGO) nextest run --workspace --locked --no-fail-fast --profile all
+	tests/upgrade/build.sh
+	@TIERCEL_SIMULATION_SEEDS=16 dev/test.sh all $(TEST_ARGS)
 	$(MAKE) test-workloads
 	$(MAKE) test-kernels SCENARIOS="smoke response" KERNELS="5.10 newest"
 	$(MAKE) test-kernels SCENARIOS=preemption KERNELS=newest CPUS=1 PREEMPT="lazy full-perf"
@@ -128,9 +124,9 @@ test-release: ## publish the results of `make release` to a registry on this mac
 	@dev/setup.sh release
 	@dev/packages/test-release.sh
 
-test-kernels: ## test the agent on Debian's kernels in qemu; dev/kernels/test.sh explains KERNELS, SCENARIOS and more (as root)
+test-kernels: ## test the agent on Debian's kernels in qemu; dev/kernels/test.sh explains KERNELS, SCENARIOS and more (uses sudo)
 	@dev/setup.sh kernels
-	@dev/kernels/test.sh
+	@dev/as-root.sh dev/kernels/test.sh
 
 test-pod: ## run the attacks against an agent in a container with the mounts of Falco's DaemonSet (as root)
 	@dev/setup.sh test

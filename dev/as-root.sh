@@ -1,0 +1,38 @@
+#!/usr/bin/env bash
+# Usage: as-root.sh COMMAND...
+# Runs a command as root, using sudo if necessary. Afterward, the files that it wrote in the checkout
+# belong to the calling user, so that they don't break the next build or `git clean`.
+set -euo pipefail
+root=$(cd "$(dirname "$0")/.." && pwd -P)
+PATH=$PATH:/usr/sbin:/sbin
+
+if [ "${1:-}" != --owner ]; then
+  [ "$(id -u)" -ne 0 ] || exec "$@"
+
+  # Podman and others would otherwise write to the user's session as root.
+  unset "${!XDG_@}" DBUS_SESSION_BUS_ADDRESS
+  exec sudo --preserve-env --set-home env "PATH=$PATH" "CARGO_HOME=${CARGO_HOME:-$HOME/.cargo}" \
+    "RUSTUP_HOME=${RUSTUP_HOME:-$HOME/.rustup}" "$0" --owner "$(id -u):$(id -g)" "$@"
+fi
+owner=$2
+shift 2
+
+# The marker outlives a run that is killed, so the next run also returns that run's files.
+marker=$root/target/.as-root
+[ -d "$root/target" ] || install -d -o "${owner%:*}" -g "${owner#*:}" "$root/target"
+[ -e "$marker" ] || touch -d '1 second ago' "$marker"
+
+# The excluded directories hold root file systems, in which ownership matters.
+return_files() {
+  local directories=("$root")
+  [ ! -d "$CARGO_HOME" ] || [ -O "$CARGO_HOME" ] || directories+=("$CARGO_HOME")
+  find "${directories[@]}" -xdev \
+    \( -path "$root/.tools" -o -path "$root/.lab" -o -path "$root/target/kernels" \) -prune -o \
+    -user root -cnewer "$marker" -exec chown --no-dereference "$owner" {} +
+  rm "$marker"
+}
+trap return_files EXIT
+# With a handler, the shell waits for the command to stop before it exits.
+trap 'exit 130' INT TERM HUP
+
+PYTHONDONTWRITEBYTECODE=1 "$@"
