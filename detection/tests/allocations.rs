@@ -43,10 +43,10 @@ fn check(files: &[RuleFile]) {
 #[test]
 fn events_without_alerts_cause_no_allocations() {
     check(&[workload::generated(600)]);
-    if let Some(files) = workload::official(workload::ALL) {
-        check(&files);
-    }
-    if let Some(files) = workload::official(workload::STABLE) {
+    for names in [workload::ALL, workload::STABLE] {
+        let Some(files) = workload::official(names) else {
+            return tiercel_skip::skip("Falco's rules are missing; run `make compat-data`");
+        };
         check(&files);
     }
 }

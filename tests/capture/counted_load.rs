@@ -66,7 +66,10 @@ fn every_call_is_received_or_counted_as_dropped() {
 
     // `COUNTED_RULE` never matches, but makes the agent capture the system calls of the loads.
     let mut rules = vec![scratch.write("00-counted.yaml", COUNTED_RULE).unwrap()];
-    rules.extend(official_rules().unwrap_or_default());
+    match official_rules() {
+        Some(official) => rules.extend(official),
+        None => skip(NAME, "Falco's rules are missing; run `make compat-data`"),
+    }
     println!("{} rule files", rules.len());
     let setup = AgentSetup {
         rules,

@@ -28,4 +28,10 @@ fn documented_commands_work() {
     let output = run_bounded(&mut script, Duration::from_secs(240)).unwrap();
     let text = String::from_utf8_lossy(&output.stdout) + String::from_utf8_lossy(&output.stderr);
     assert!(output.status.success(), "{text}");
+    for reason in text
+        .lines()
+        .filter_map(|line| line.strip_prefix("SKIPPED: "))
+    {
+        skip("documented_commands_work", reason);
+    }
 }

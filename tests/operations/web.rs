@@ -289,6 +289,13 @@ fn check_oidc(case: &str, oidc: &Value) {
     if let Some(reason) = missing_tools("oidc-provider") {
         return skip(&format!("single sign-on: {case}"), reason);
     }
+    let Some(chromium) = chromium() else {
+        return skip(
+            &format!("single sign-on: {case}"),
+            "Chromium is not installed",
+        );
+    };
+
     let scratch = Scratch::new("oidc").unwrap();
     let pki = Pki::create(&scratch.join("pki")).unwrap();
     let setup = ClusterSetup {
@@ -338,7 +345,7 @@ fn check_oidc(case: &str, oidc: &Value) {
             ("CLIENT_SECRET", secret),
         ])
         .env("NODE_EXTRA_CA_CERTS", scratch.join("pki/ca.pem"))
-        .envs(chromium().map(|path| ("CHROMIUM", path)))
+        .env("CHROMIUM", chromium)
         .output()
         .unwrap();
     let log = cluster.node(0).daemon().log();

@@ -60,7 +60,6 @@ async function groups() {
 
   // A browser also checks which cookies it sends after a redirect from another site.
   const executablePath = process.env.CHROMIUM;
-  if (!executablePath) return;
   const rule = `MAP ${new URL(EXTERNAL_URL).host} ${new URL(AGGREGATOR).host}`;
   const browser = await chromium.launch({
     executablePath,
