@@ -3,7 +3,11 @@
 # an aggregator. They use the default ports, so the script has its own network. TIERCEL_BIN_DIR
 # contains the programs.
 set -euo pipefail
-[ "${1:-}" = isolated ] || exec unshare --map-root-user --net "$0" isolated
+if [ "${1:-}" != isolated ]; then
+  # From a user namespace, root could not enter another user's home directory.
+  [ "$(id -u)" -ne 0 ] || exec unshare --net "$0" isolated
+  exec unshare --map-root-user --net "$0" isolated
+fi
 root=$(realpath "$(dirname "$0")/../..")
 source "$root/dev/shell.sh"
 PATH=${TIERCEL_BIN_DIR:-$root/target/debug}:$PATH:$root/.tools/mdbook/bin

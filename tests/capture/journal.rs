@@ -9,7 +9,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use serde_json::{Value, json};
-use tiercel_tests::harness::{Scope, SmallDisk, get, metric_sum, skip, wait_for};
+use tiercel_tests::harness::{Scope, SmallDisk, get, metric_sum, skip, system_program, wait_for};
 
 use crate::containers::engine::Engine;
 use crate::containers::image;
@@ -344,7 +344,7 @@ fn failing_journal_stops_no_alert_and_shows_in_health() {
 #[test]
 fn incident_of_a_container_has_its_commands_and_none_of_its_neighbour() {
     const TEST: &str = "journal-docker";
-    if !Path::new("/usr/sbin/dockerd").exists() {
+    if !Path::new(&system_program("dockerd")).exists() {
         return skip(TEST, "dockerd is not installed");
     }
     let Some(fleet) = Fleet::start(TEST, 1) else {

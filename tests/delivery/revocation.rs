@@ -9,7 +9,7 @@ use std::time::Duration;
 use serde_json::{Value, json};
 use tiercel_tests::harness::{
     Agent, AgentSetup, Cluster, ClusterSetup, Host, Pki, Scratch, WebhookReceiver, binary,
-    run_bounded, wait_for,
+    run_bounded, unshare_root_option, wait_for,
 };
 use tiercel_tls::{Role, TlsFiles};
 
@@ -170,7 +170,10 @@ fn revoked_agent_is_shut_out_of_every_member_until_it_joins_with_a_new_token() {
     // A token from before the revocation does not let a thief join again. `rejoin` runs
     // `tiercel-agent join` with a private `/run`, and leaves its quotation mark open for further
     // options. `token` extracts the token from a JSON file.
-    let rejoin = "unshare --map-root-user --mount sh -c \"mount -t tmpfs tmpfs /run; tiercel-agent join --server $server";
+    let as_root = unshare_root_option();
+    let rejoin = format!(
+        "unshare {as_root} --mount sh -c \"mount -t tmpfs tmpfs /run; tiercel-agent join --server $server"
+    );
     let token = |file| format!("$(sed -n 's/.*\"token\": *\"\\([^\"]*\\).*/\\1/p' {file})");
     fleet.expect(
         &format!(

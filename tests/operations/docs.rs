@@ -4,12 +4,12 @@ use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
-use tiercel_tests::harness::{binary, run_bounded, skip};
+use tiercel_tests::harness::{binary, run_bounded, skip, unshare_root_option};
 
 #[test]
 fn documented_commands_work() {
     if !Command::new("unshare")
-        .args(["--map-root-user", "--net", "true"])
+        .args([unshare_root_option(), "--net", "true"])
         .status()
         .unwrap()
         .success()

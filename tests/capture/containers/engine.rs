@@ -5,7 +5,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use serde_json::{Value, json};
-use tiercel_tests::harness::{Daemon, Scratch, run_bounded, wait_for};
+use tiercel_tests::harness::{Daemon, Scratch, run_bounded, system_program, wait_for};
 
 use super::image::IMAGE;
 
@@ -35,7 +35,7 @@ impl Engine {
             "--cgroup-manager",
             "cgroupfs",
             "--runtime",
-            "/usr/sbin/runc",
+            &system_program("runc"),
         ];
 
         // The service and all later `podman` commands need the same options.
@@ -92,7 +92,7 @@ impl Engine {
         .concat();
         let daemon = Daemon::start(
             "dockerd",
-            Path::new("/usr/sbin/dockerd"),
+            Path::new(&system_program("dockerd")),
             &arguments,
             scratch.path(),
         )?;

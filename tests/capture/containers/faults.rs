@@ -11,7 +11,7 @@ use anyhow::ensure;
 use serde_json::{Value, json};
 use tiercel_tests::harness::{
     Agent, AgentSetup, Cluster, ClusterSetup, Daemon, Pki, Scope, Scratch, WebhookReceiver, binary,
-    free_address, get, missing_kernel_support, skip, wait_for, wait_for_success,
+    free_address, get, missing_kernel_support, skip, system_program, wait_for, wait_for_success,
 };
 use tiercel_tls::Role;
 
@@ -115,7 +115,7 @@ fn faults_of_agents_are_shown_until_they_heal() {
     if let Some(why) = missing_kernel_support() {
         return skip(TEST, &why);
     }
-    if !Path::new("/usr/sbin/dockerd").exists() {
+    if !Path::new(&system_program("dockerd")).exists() {
         return skip(TEST, "dockerd is not installed");
     }
     let scratch = Scratch::new("faults").unwrap();

@@ -21,7 +21,7 @@ use std::time::Duration;
 use serde_json::Value;
 use tiercel_tests::harness::{
     Agent, AgentSetup, Scope, Scratch, default_rules, metric_sum, missing_kernel_support, skip,
-    wait_for,
+    system_program, wait_for,
 };
 
 use engine::Engine;
@@ -60,7 +60,7 @@ fn check(test: &str, installed: &str, start: fn(&Scratch) -> anyhow::Result<Engi
     if let Some(why) = missing_kernel_support() {
         return skip(test, &why);
     }
-    for program in [installed, "/usr/sbin/runc", "/usr/bin/busybox"] {
+    for program in [installed, &system_program("runc"), "/usr/bin/busybox"] {
         if !Path::new(program).exists() {
             return skip(test, &format!("{program} is not installed"));
         }
@@ -203,7 +203,11 @@ fn first_event_of_a_podman_container_has_metadata() {
 
 #[test]
 fn first_event_of_a_docker_container_has_metadata() {
-    check("docker-containers", "/usr/sbin/dockerd", Engine::docker);
+    check(
+        "docker-containers",
+        &system_program("dockerd"),
+        Engine::docker,
+    );
 }
 
 #[test]
@@ -213,7 +217,7 @@ fn default_rules_report_a_container_with_a_sensitive_path_of_the_host() {
     if let Some(why) = missing_kernel_support() {
         return skip(TEST, &why);
     }
-    if !Path::new("/usr/sbin/dockerd").exists() {
+    if !Path::new(&system_program("dockerd")).exists() {
         return skip(TEST, "dockerd is not installed");
     }
 
@@ -254,7 +258,7 @@ fn first_step_keeps_its_place_while_the_metadata_is_pending() {
     if let Some(why) = missing_kernel_support() {
         return skip(TEST, &why);
     }
-    if !Path::new("/usr/sbin/dockerd").exists() {
+    if !Path::new(&system_program("dockerd")).exists() {
         return skip(TEST, "dockerd is not installed");
     }
     let scratch = Scratch::new(TEST).unwrap();

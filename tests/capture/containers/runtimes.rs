@@ -7,7 +7,7 @@ use std::process::{Command, id};
 use serde_json::{Value, json};
 use tiercel_tests::harness::{
     Agent, AgentSetup, Container, Rootfs, Scope, Scratch, metric_sum, missing_kernel_support,
-    run_bounded, skip, wait_for,
+    run_bounded, skip, system_program, wait_for,
 };
 
 use super::containerd::Containerd;
@@ -78,7 +78,7 @@ fn first_event_has_the_metadata_of_its_runtime() {
     for (runtime, program, start) in [
         (
             "docker",
-            "/usr/sbin/dockerd",
+            system_program("dockerd").as_str(),
             Engine::docker as fn(&Scratch) -> anyhow::Result<Engine>,
         ),
         ("podman", "/usr/bin/podman", Engine::podman),
@@ -186,7 +186,7 @@ fn installed(runtime: &str, program: &str) -> Option<()> {
 /// the type and the name of such a container. `root` is the root file system of the containers.
 fn without_daemon(scratch: &Scratch, root: &Path, name: &str) -> Vec<Subject> {
     let mut subjects = Vec::new();
-    if installed("runc", "/usr/sbin/runc").is_some() {
+    if installed("runc", &system_program("runc")).is_some() {
         let (bundle, name) = (runc_bundle(scratch, root, name), name.to_owned());
         let expected = [("container.type", "runc"), ("container.name", &*name)];
         subjects.push(Subject::new("runc", &expected, {

@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use tiercel_tests::harness::system_program;
+
 use super::*;
 use crate::containers::engine::Engine;
 use crate::containers::image::{self, IMAGE};
@@ -16,7 +18,7 @@ struct Docker {
 
 impl Docker {
     fn start(test: &str, scratch: &Scratch) -> Option<Self> {
-        if !Path::new("/usr/sbin/dockerd").exists() {
+        if !Path::new(&system_program("dockerd")).exists() {
             skip(test, "dockerd is not installed");
             return None;
         }

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use anyhow::ensure;
 use serde_json::Value;
-use tiercel_tests::harness::wait_for;
+use tiercel_tests::harness::{unshare_root_option, wait_for};
 
 use super::site::{LIMIT, Site, marks};
 
@@ -151,7 +151,7 @@ fn full_disk_is_shown_and_notified() {
         format!("mkdir {data}; mount -t tmpfs -o size=128m,mode=700 tmpfs {data}; exec \"$@\"");
     let private = [
         "unshare",
-        "--map-root-user",
+        unshare_root_option(),
         "--mount",
         "sh",
         "-ec",

@@ -11,7 +11,7 @@ use anyhow::ensure;
 use serde_json::{Value, json};
 use tiercel_tests::harness::{
     AdjustableClock, Daemon, Scratch, WebhookReceiver, binary, free_address, get, post,
-    run_bounded, skip, wait_for_success,
+    run_bounded, skip, unshare_root_option, wait_for_success,
 };
 
 pub(super) const LIMIT: Duration = Duration::from_secs(45);
@@ -222,9 +222,10 @@ impl Site {
     /// Returns the commands that let a node join with a new token. The private `/run` keeps the
     /// command from starting a service on the machine of the test.
     pub(super) fn join_commands(name: &str) -> String {
+        let as_root = unshare_root_option();
         format!(
             "tiercelctl agents token create -o json | jq -r .token > {name}/token
-             unshare --map-root-user --mount sh -c \"mount -t tmpfs tmpfs /run; \
+             unshare {as_root} --mount sh -c \"mount -t tmpfs tmpfs /run; \
              tiercel-agent join --server $server --config {name}/config.yaml --token-file {name}/token\""
         )
     }

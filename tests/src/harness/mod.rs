@@ -39,7 +39,10 @@ pub use http::{get, metric_sum, post};
 pub use lab::Lab;
 pub use network::Network;
 pub use pki::Pki;
-pub use requirements::{default_rules, missing_kernel_support, official_rules, skip};
+pub use requirements::{
+    default_rules, missing_kernel_support, official_rules, skip, system_program,
+    unshare_root_option,
+};
 pub use resource_usage::{peak_resident_mib, processor_ns, resident_mib};
 pub use scope::Scope;
 pub use scratch::Scratch;

@@ -26,6 +26,28 @@ pub fn missing_kernel_support() -> Option<String> {
     None
 }
 
+/// Returns the `unshare` option that makes its command run as root.
+///
+/// Root gets no user namespace, because it could not enter another user's home directory from there.
+pub fn unshare_root_option() -> &'static str {
+    if nix::unistd::geteuid().is_root() {
+        "--setuid=0"
+    } else {
+        "--map-root-user"
+    }
+}
+
+/// Returns the path of a program that some distributions put in `/usr/sbin` and others in
+/// `/usr/bin`. The path doesn't exist if the program is not installed.
+pub fn system_program(name: &str) -> String {
+    let path = format!("/usr/sbin/{name}");
+    if Path::new(&path).exists() {
+        path
+    } else {
+        format!("/usr/bin/{name}")
+    }
+}
+
 /// Returns Falco's rule files, if available: from `rules` in `TIERCEL_COMPAT_DIR`, or in the data
 /// directory next to the checkout.
 pub fn official_rules() -> Option<Vec<PathBuf>> {
