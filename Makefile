@@ -13,7 +13,7 @@ export PATH := $(CURDIR)/.tools/path:$(PATH)
 PROGRAM_NAMES := tiercel-agent tiercel-aggregator tiercel-certs tiercelctl
 PROGRAMS := $(addprefix -p ,$(PROGRAM_NAMES))
 # Data for the tests of compatibility with Falco: see docs/reference/compatibility-data.md.
-export TIERCEL_COMPAT_DIR ?= $(abspath $(firstword $(wildcard ../shared/data) .compat-data))
+export TIERCEL_COMPAT_DIR ?= $(CURDIR)/.compat-data
 # Profile of benchmarks and the simulation. Published figures are those of `release`, which takes much longer to build.
 PROFILE ?= measure
 # Duration of each fuzz target; 0 runs only the existing corpus.

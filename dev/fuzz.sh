@@ -7,7 +7,7 @@ set -euo pipefail
 readonly seconds=${1:?seconds for each target}
 shift
 readonly root=$(cd "$(dirname "$0")/.." && pwd)
-readonly data=${TIERCEL_COMPAT_DIR:-$root/../shared/data}
+readonly data=${TIERCEL_COMPAT_DIR:-$root/.compat-data}
 # The sanitizer needs unstable compiler options, which this variable enables in a stable compiler.
 export RUSTC_BOOTSTRAP=1
 

@@ -7,6 +7,7 @@ Such a test prints `SKIPPED: REASON`. It counts as skipped here, even if only pa
 """
 
 import json
+import os
 import re
 import sys
 from collections import Counter, defaultdict
@@ -15,6 +16,7 @@ from xml.etree import ElementTree
 
 # A repository test checks that `#[ignore]` is used for nothing else.
 IGNORED_REASON = "needs private data; see docs/reference/compatibility-data.md"
+IGNORED_OUTCOME = "failed" if os.environ.get("TIERCEL_REQUIRE_PRIVATE_TESTS") else "skipped"
 
 
 def outcome(case):
@@ -43,7 +45,7 @@ def main(tests_file, junit_file):
             if test["filter-match"]["status"] == "matches":
                 result, reasons = outcome(cases.get((binary, name)))
             elif test["ignored"] and test["filter-match"]["reason"] == "ignored":
-                result, reasons = "skipped", [IGNORED_REASON]
+                result, reasons = IGNORED_OUTCOME, [IGNORED_REASON]
             else:
                 result, reasons = "not selected", []
 

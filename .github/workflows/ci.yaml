@@ -24,32 +24,33 @@ jobs:
     timeout-minutes: 300
     env:
       TESTS: ${{ (github.event_name == 'schedule' || github.ref_type == 'tag') && 'test-all' || 'test' }}
+      CARGO_INCREMENTAL: 0
+      CARGO_PROFILE_DEV_DEBUG: false
     steps:
       - uses: actions/checkout@v4
         with:
           persist-credentials: false
-      - uses: mamba-org/setup-micromamba@v2
       # New versions of clippy have new lints.
       - run: rustup toolchain install 1.95 --profile minimal --component clippy,rustfmt && rustup default 1.95
-      # The cache has the compiled dependencies, and the programs of others that the tests start.
       - uses: Swatinem/rust-cache@v2
         with:
-          key: ${{ env.TESTS }}-${{ hashFiles('dev/setup.sh') }}
-          cache-directories: .tools
+          key: ${{ env.TESTS }}
           save-if: ${{ github.ref == 'refs/heads/main' }}
       - run: make compat-data
-      # The tests load BPF programs and start containers.
-      - run: sudo --preserve-env env "PATH=$PATH" .ci/run "$TESTS"
+      - run: make check
+      # GitHub sets CI, so a test fails if something that it needs is missing.
+      - run: make "$TESTS"
       - if: env.TESTS == 'test-all'
-        run: sudo --preserve-env env "PATH=$PATH" make mutants
+        run: make mutants
       - name: Keep the time of each test
         if: always()
         uses: actions/upload-artifact@v4
         with:
           name: test-times
           path: target/nextest/*/junit.xml
-      - name: Let the cache read the files of root
-        run: sudo chown --recursive "$USER" . ~/.cargo
+      - name: Let the cache read the kernel images
+        if: env.TESTS == 'test-all'
+        run: sudo chown --recursive "$USER" target
 
   kernels:
     if: github.event_name == 'schedule'
@@ -60,7 +61,7 @@ jobs:
         with:
           persist-credentials: false
       - run: rustup toolchain install 1.95 --profile minimal --target aarch64-unknown-linux-gnu && rustup default 1.95
-      - run: sudo --preserve-env env "PATH=$PATH" make test-kernels
+      - run: make test-kernels
       - name: Let the next step read the files of root
         if: failure()
         run: sudo chown --recursive "$USER" target/kernels/runs
@@ -95,7 +96,6 @@ jobs:
       - uses: actions/checkout@v4
         with:
           persist-credentials: false
-      - uses: mamba-org/setup-micromamba@v2
       - name: Check the tag
         run: |
           source deploy/packages/common.sh

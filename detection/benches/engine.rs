@@ -1,7 +1,7 @@
 //! Measures how many events per second one core evaluates, by number of rules.
 //!
 //! `cargo bench -p tiercel-detection --bench engine`. The official rules are read from
-//! `TIERCEL_COMPAT_DIR` (or `../shared/data` beside the workspace); without them only generated
+//! `TIERCEL_COMPAT_DIR` (or `.compat-data`); without them only generated
 //! rules are measured. `-- all` measures one set.
 
 #![expect(clippy::print_stdout, reason = "the table is the result")]

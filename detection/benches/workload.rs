@@ -329,7 +329,7 @@ pub(crate) fn mix() -> Vec<Event> {
 
 /// Returns the official rule files of Falco, if the compatibility data contains them.
 pub(crate) fn official(names: &[&str]) -> Option<Vec<RuleFile>> {
-    let default = || Path::new(env!("CARGO_MANIFEST_DIR")).join("../../shared/data");
+    let default = || Path::new(env!("CARGO_MANIFEST_DIR")).join("../.compat-data");
     let folder = std::env::var_os("TIERCEL_COMPAT_DIR")
         .map_or_else(default, PathBuf::from)
         .join("rules");

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 /// default location. If it does not exist, prints `SKIPPED` and returns `None`.
 pub(crate) fn directory(part: &str) -> Option<PathBuf> {
     let named = std::env::var_os("TIERCEL_COMPAT_DIR").map(PathBuf::from);
-    let default = || PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../../shared/data");
+    let default = || PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../.compat-data");
     let directory = named.unwrap_or_else(default).join(part);
     if directory.is_dir() {
         return Some(directory);

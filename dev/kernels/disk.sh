@@ -52,7 +52,7 @@ install_rust_tests() { # install_rust_tests ARCH ROOT
 
   mkdir -p "$root$PWD/node-agent" "$root/compat"
   cp -r --parents detection/rules dev/demo/demo.tcap "$root$PWD"
-  local official=${TIERCEL_COMPAT_DIR:-../shared/data}/rules
+  local official=${TIERCEL_COMPAT_DIR:-.compat-data}/rules
   [ ! -d "$official" ] || cp -r "$official" "$root/compat/"
 }
 

@@ -6,7 +6,7 @@
 set -euo pipefail
 root=$(realpath "$(dirname "$0")/../..")
 bundle=$(mktemp -d "$AGENT_CONTAINER.XXXXXX")
-rules=$(realpath -qe "${TIERCEL_COMPAT_DIR:-$root/../shared/data}") || rules=$root
+rules=$(realpath -qe "${TIERCEL_COMPAT_DIR:-$root/.compat-data}") || rules=$root
 jq --arg sources "$root" --arg rules "$rules" '
   .process.args = ["tiercel-agent"] + $ARGS.positional
   | .process.env |= map(select(startswith("TIERCEL_") | not))

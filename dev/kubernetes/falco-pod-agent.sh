@@ -4,7 +4,7 @@
 # the test, which is two levels above FILE.
 set -euo pipefail
 root=$(realpath "$(dirname "$0")/../..")
-rules=$(realpath -qe "${TIERCEL_COMPAT_DIR:-$root/../shared/data}") || true
+rules=$(realpath -qe "${TIERCEL_COMPAT_DIR:-$root/.compat-data}") || true
 export TEST_FILES="$root/detection/rules $rules"
 # One attack uses runc without a daemon. The agent needs its state files, and some hosts deny access
 # to the root of init.

@@ -593,7 +593,7 @@ fn workspace() -> PathBuf {
 
 fn data_folder() -> PathBuf {
     env::var_os("TIERCEL_COMPAT_DIR")
-        .map_or_else(|| workspace().join("../shared/data"), PathBuf::from)
+        .map_or_else(|| workspace().join(".compat-data"), PathBuf::from)
 }
 
 fn find_recording(folder: &Path) -> anyhow::Result<Option<PathBuf>> {

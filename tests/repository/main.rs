@@ -4,3 +4,5 @@ mod architecture;
 mod imports;
 mod mutants;
 mod sources;
+mod standalone;
+mod test_summary;

@@ -452,6 +452,7 @@ fn mistakes_have_a_position_and_a_hint() {
 /// case, a step is `[letter, key]` with the key `x` or `y`, an event is `[second, letters, x, y]`,
 /// and an alert is the indexes of its first and its last event.
 #[test]
+#[ignore = "needs private data"]
 fn sequences_have_the_alerts_of_eql() {
     let Some(directory) = directory("correlation") else {
         return;

@@ -590,6 +590,7 @@ fn texts_below(directory: &Path) -> Vec<String> {
 }
 
 #[test]
+#[ignore = "needs private data"]
 fn rules_of_sigmahq_have_the_matches_of_pysigma() {
     // The test data has the public rules of SigmaHQ, and the recorded results of pySigma, the
     // reference implementation. The test is skipped without it.
@@ -649,6 +650,7 @@ fn rules_of_sigmahq_have_the_matches_of_pysigma() {
 }
 
 #[test]
+#[ignore = "needs private data"]
 fn correlations_have_the_first_alerts_of_pysigma() {
     // The test data has the recorded results of pySigma, the reference implementation. The test is
     // skipped without it.

@@ -195,6 +195,7 @@ fn misses_of(path: &Path) -> (Vec<String>, usize) {
 }
 
 #[test]
+#[ignore = "needs private data"]
 fn compat_every_case_has_the_result_of_falco() {
     let Some(folder) = test_data::directory("cases") else {
         return;

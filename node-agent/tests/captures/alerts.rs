@@ -8,6 +8,7 @@ use super::{Score, captures, each_event, engine, files, folder, part};
 const FLOOR_PPM: u64 = 1_000_000;
 
 #[test]
+#[ignore = "needs private data"]
 fn alerts_are_identical_to_falco() {
     // The test is skipped without the captures, Falco's alerts for them, or Falco's rules.
     let Some(folder) = folder() else { return };

@@ -21,6 +21,7 @@ const SHOWN_CHARS_MAX: usize = 400;
 type FieldValues = BTreeMap<u64, Map<String, Value>>;
 
 #[test]
+#[ignore = "needs private data"]
 fn fields_have_the_same_values_as_in_falco() {
     let Some(folder) = folder() else { return };
     let captures = captures(&folder);

@@ -34,6 +34,7 @@ struct Matches {
 /// events that Falco has matched and a digest of their event numbers. `same` compares both, and
 /// `loads` says whether Tiercel accepts a filter.
 #[test]
+#[ignore = "needs private data"]
 fn filters_match_the_same_events_as_falco() {
     let Some(folder) = folder() else { return };
     let Some(results) = part(&folder, "golden_filters.json") else {

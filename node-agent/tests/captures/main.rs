@@ -45,7 +45,7 @@ const LISTED_MAX: usize = 20;
 
 /// Returns the directory with captures. Reports the skipped test if there is none.
 fn folder() -> Option<PathBuf> {
-    let default = || Path::new(env!("CARGO_MANIFEST_DIR")).join("../../shared/data");
+    let default = || Path::new(env!("CARGO_MANIFEST_DIR")).join("../.compat-data");
     let folder = std::env::var_os("TIERCEL_COMPAT_DIR")
         .map_or_else(default, PathBuf::from)
         .join("scap");

@@ -41,6 +41,7 @@ enum Outcome {
 }
 
 #[test]
+#[ignore = "needs private data"]
 fn falco_regression_cases() {
     let Some(folder) = folder() else {
         tiercel_skip::skip("no compatibility data; set TIERCEL_COMPAT_DIR");
@@ -76,7 +77,7 @@ fn falco_regression_cases() {
 }
 
 fn folder() -> Option<PathBuf> {
-    let default = || PathBuf::from(concat!(env!("CARGO_MANIFEST_DIR"), "/../../shared/data"));
+    let default = || PathBuf::from(concat!(env!("CARGO_MANIFEST_DIR"), "/../.compat-data"));
     let folder = std::env::var_os("TIERCEL_COMPAT_DIR").map_or_else(default, PathBuf::from);
     ["falco-regression/cases.json", "scap/falco"]
         .iter()

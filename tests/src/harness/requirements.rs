@@ -48,11 +48,11 @@ pub fn system_program(name: &str) -> String {
     }
 }
 
-/// Returns Falco's rule files, if available: from `rules` in `TIERCEL_COMPAT_DIR`, or in the data
-/// directory next to the checkout.
+/// Returns Falco's rule files, if available: from `rules` in `TIERCEL_COMPAT_DIR`, or in
+/// `.compat-data`.
 pub fn official_rules() -> Option<Vec<PathBuf>> {
     let directory = std::env::var_os("TIERCEL_COMPAT_DIR")
-        .map_or_else(|| workspace().join("../shared/data"), PathBuf::from);
+        .map_or_else(|| workspace().join(".compat-data"), PathBuf::from);
     let files: Vec<PathBuf> = OFFICIAL_RULE_FILES
         .iter()
         .map(|name| directory.join("rules").join(name))

@@ -908,8 +908,9 @@ const COMPATIBLE: [(&str, &str); 13] = [
 ];
 
 #[tokio::test]
+#[ignore = "needs private data"]
 async fn payloads_agree_with_falcosidekick() {
-    let default = concat!(env!("CARGO_MANIFEST_DIR"), "/../../../shared/data");
+    let default = concat!(env!("CARGO_MANIFEST_DIR"), "/../../.compat-data");
     let directory =
         std::env::var_os("TIERCEL_COMPAT_DIR").map_or_else(|| default.into(), PathBuf::from);
     let path = directory.join("falcosidekick/payload_facts.json");
