@@ -24,13 +24,6 @@ use case::{Case, Suite};
 /// Number of concurrent processes.
 const PARALLEL: usize = 2;
 
-/// Expected number of passed cases. Falco 0.44.1 passes one less.
-///
-/// Tiercel and Falco both fail the gVisor cases, and nine cases that expect an alert before and
-/// after each system call. Tiercel fails one more case, because it reports all errors of a file and
-/// not only the first. Falco fails two more, because its messages have changed.
-const PASSED_MIN: usize = 127;
-
 /// The result of a case.
 enum Outcome {
     Passed,
@@ -40,6 +33,11 @@ enum Outcome {
     Skipped(String),
 }
 
+/// `passing.txt` lists the cases that must pass. Falco 0.44.1 passes one fewer.
+///
+/// Tiercel and Falco both fail the gVisor cases, and nine cases that expect an alert before and
+/// after each system call. Tiercel fails one more case, because it reports all errors of a file and
+/// not only the first. Falco fails two more, because its messages have changed.
 #[test]
 #[ignore = "needs private data"]
 fn falco_regression_cases() {
@@ -68,12 +66,15 @@ fn falco_regression_cases() {
         }
     });
 
-    // Some cases are known to fail, so the test only requires a minimum number to pass.
-    let passed = report(&outcomes.into_inner().unwrap());
-    assert!(
-        passed >= PASSED_MIN,
-        "{passed} cases passed, expected at least {PASSED_MIN}"
-    );
+    let outcomes = outcomes.into_inner().unwrap();
+    report(&outcomes);
+
+    let passing: String = outcomes
+        .iter()
+        .filter(|(_, (_, outcome))| matches!(outcome, Outcome::Passed))
+        .flat_map(|(test, _)| [test.as_str(), "\n"])
+        .collect();
+    expect_test::expect_file!["passing.txt"].assert_eq(&passing);
 }
 
 fn folder() -> Option<PathBuf> {
@@ -103,8 +104,8 @@ fn run_case(suite: &Suite, case: &Case) -> Outcome {
     }
 }
 
-/// Prints the failed and skipped cases and the sums of each group. Returns how many cases passed.
-fn report(outcomes: &BTreeMap<&String, (&'static str, Outcome)>) -> usize {
+/// Prints the failed and skipped cases and the sums of each group.
+fn report(outcomes: &BTreeMap<&String, (&'static str, Outcome)>) {
     let mut groups: BTreeMap<&str, (usize, usize)> = BTreeMap::new();
     let mut skipped = 0;
     for (test, (group, outcome)) in outcomes {
@@ -127,10 +128,9 @@ fn report(outcomes: &BTreeMap<&String, (&'static str, Outcome)>) -> usize {
     for (group, (passed, all)) in &groups {
         println!("{group}: passed {passed} of {all}");
     }
-    let passed = groups.values().map(|(passed, _)| passed).sum();
+    let passed: usize = groups.values().map(|(passed, _)| passed).sum();
     println!(
         "falco-regression: SKIPPED {skipped}, passed {passed} of {}",
         groups.values().map(|(_, all)| all).sum::<usize>()
     );
-    passed
 }
