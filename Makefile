@@ -24,10 +24,13 @@ chaos: SEEDS ?= 20
 sim: SEEDS ?= 1000
 mutants: SEEDS ?= 300
 
-.PHONY: help setup build docs packages demo demo-stop lab lab-stop lab-record lifecycle test test-all test-unit test-packages test-kernels test-pod test-cluster test-falco-values test-workloads bench-detection chaos sim mutants bench bench-load bench-flood bench-sensor bench-cluster bench-web fuzz check check-format check-dependencies check-web fix
+# No target is a file.
+.PHONY: $(shell grep -oE '^[a-z-]+:' Makefile | tr -d :)
 
-help: ## list targets
-	@grep -E '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed 's/:.*## /\t/' | expand -t 15
+help:
+	@awk -F ':.*## ' '/^##@/ { printf "\n%s\n", substr($$0, 5) } /^[a-z-]+:.*## / { printf "  %-17s %s\n", $$1, $$2 }' Makefile
+
+##@ Build and release
 
 setup: ## install all dependencies for building and testing
 	@dev/setup.sh test-all
@@ -40,7 +43,6 @@ docs: ## build the documentation as a book in target/book
 	@dev/setup.sh docs
 	PATH="$$PATH:.tools/mdbook/bin" mdbook build docs
 
-.PHONY: reference
 reference: ## write the generated pages of docs/reference, after UPDATE_EXPECT=1 has updated the schemas
 	@dev/setup.sh test
 	$(CARGO) build --locked $(PROGRAMS)
@@ -51,7 +53,6 @@ packages: ## create deb and rpm packages, archives, images and the chart in targ
 	deploy/packages/compile.sh $$(dpkg --print-architecture) $(PROGRAM_NAMES)
 	@deploy/packages/build.sh
 
-.PHONY: release release-programs test-release check-workflows
 release: ## create the same for x86-64 and arm64 in target/dist, for REGISTRY and signed with COSIGN_KEY; uploads nothing
 	@: $${REGISTRY:?see docs/tasks/releases.md} $${COSIGN_KEY:?see docs/tasks/releases.md}
 	@$(MAKE) --no-print-directory release-programs
@@ -62,6 +63,8 @@ release-programs:
 	@dev/setup.sh release
 	deploy/packages/compile.sh amd64 $(PROGRAM_NAMES)
 	deploy/packages/compile.sh arm64 $(PROGRAM_NAMES)
+
+##@ Try it
 
 demo: ## start one aggregator and one agent, and show an incident
 	@dev/setup.sh build
@@ -89,6 +92,8 @@ lifecycle: ## create, change, restore and upgrade a cluster, showing each comman
 	$(CARGO) build --locked $(PROGRAMS)
 	@dev/lifecycle/lifecycle.sh
 
+##@ Test
+
 test: ## test every feature (uses sudo); TEST_ARGS takes nextest filters
 	@dev/setup.sh test
 	@dev/test.sh default $(TEST_ARGS)
@@ -101,7 +106,6 @@ test-all: ## also run the slow tests: more seeds, an upgrade, large third-party 
 	$(MAKE) test-kernels SCENARIOS="smoke response" KERNELS="5.10 newest"
 	$(MAKE) test-kernels SCENARIOS=preemption KERNELS=newest CPUS=1 PREEMPT="lazy full-perf"
 
-.PHONY: compat-data
 compat-data: ## download Falco's rules and captures for the tests of compatibility
 	@dev/compat-data.sh
 
@@ -111,6 +115,8 @@ test-unit: ## run the unit tests: needs no root and no servers, and installs not
 	CI= $(CARGO) test --workspace $(if $(HAS_CLANG),,--exclude tiercel-ebpf --exclude 'tiercel-agent*') --lib --bins --locked \
 	  --no-fail-fast --quiet -- --skip _with_server
 	@$(if $(HAS_CLANG),,echo 'SKIPPED: the tests of the agent, whose BPF programs need the packages clang and libbpf-dev')
+
+##@ Test in real environments
 
 test-packages: ## test the results of `make packages` with the tutorials, in containers of Debian 12 and 11 with systemd, and with Docker Compose (as root)
 	@dev/setup.sh test-packages
@@ -128,30 +134,22 @@ test-kernels: ## test the agent on Debian's kernels in qemu; dev/kernels/test.sh
 	@dev/setup.sh kernels
 	@dev/as-root.sh dev/kernels/test.sh
 
-test-pod: ## run the attacks against an agent in a container with the mounts of Falco's DaemonSet (as root)
+test-falco-chart: ## test every value of Falco's charts, and run the attacks with its DaemonSet mounts (as root)
 	@dev/setup.sh test
-	$(CARGO) build --locked -p tiercel-agent -p tiercel-certs
+	$(CARGO) build --locked -p tiercel-agent -p tiercel-certs -p tiercelctl
+	PATH="$$PATH:.tools/kubernetes/bin" .tools/bin/python tests/operations/helm/leaves.py target/debug/tiercelctl .compat-data/charts/*/values.yaml
 	@dev/kubernetes/test-agent.sh falco-pod-agent.sh
 
 test-cluster: ## test the Helm chart with HELM_ARGS in the cluster that KUBECONFIG names, or in a new one on this machine (as root)
 	@[ -n "$$KUBECONFIG" ] || dev/setup.sh cluster
 	@dev/kubernetes/test.sh $(HELM_ARGS)
 
-test-falco-values: ## change each default value of Falco's charts, from `make compat-data`; fails if one has neither an effect nor a note
-	@dev/setup.sh test
-	$(CARGO) build --locked -p tiercelctl
-	PATH="$$PATH:.tools/kubernetes/bin" .tools/bin/python tests/operations/helm/leaves.py target/debug/tiercelctl .compat-data/charts/*/values.yaml
-
 test-workloads: ## check that benign workloads in disposable hosts raise no false alarms; MINUTES=60 loops them (as root)
 	@dev/setup.sh detection
 	$(CARGO) build --locked -p tiercel-agent
 	/usr/bin/python3 -B dev/detection/workloads.py $(addprefix --minutes ,$(MINUTES))
 
-bench-detection: ## score the default rules and Falco's with the tests in ATOMICS, a checkout of Atomic Red Team (as root)
-	@: $${ATOMICS:?see dev/detection/README.md}
-	@dev/setup.sh detection
-	$(CARGO) build --locked -p tiercel-agent
-	/usr/bin/python3 -B dev/detection/atomics.py "$$ATOMICS" $(addprefix --falco-rules ,$(wildcard $(TIERCEL_COMPAT_DIR)/rules))
+##@ Search for bugs
 
 chaos: ## inject faults into a real cluster, with SEEDS (20) from SEED (1); fails if an alert is lost or notified twice
 	@dev/setup.sh test
@@ -167,6 +165,12 @@ mutants: ## apply known bugs to a copy of the sources; fails if the tests do not
 	@dev/setup.sh build
 	SEEDS=$(SEEDS) tests/mutants/run.sh
 
+fuzz: ## fuzz all parsers of external input, FUZZ_SECONDS (600) each
+	@dev/setup.sh fuzz
+	@dev/fuzz.sh $(FUZZ_SECONDS)
+
+##@ Benchmarks
+
 bench: ## measure rule evaluation, system call overhead, the replicated state and searches
 	@dev/setup.sh build
 	$(CARGO) bench --profile $(PROFILE) --locked -p tiercel-detection --bench engine
@@ -174,14 +178,16 @@ bench: ## measure rule evaluation, system call overhead, the replicated state an
 	$(CARGO) bench --profile $(PROFILE) --locked -p tiercel-aggregator --bench state
 	$(CARGO) bench --profile $(PROFILE) --locked -p tiercel-history --bench search
 
-bench-load: ## count received and dropped events under heavy load and Falco's rules
-	@dev/setup.sh build
-	$(CARGO) build --profile $(PROFILE) --locked -p tiercel-agent
-	TIERCEL_LOAD_FULL=1 $(CARGO) test --profile $(PROFILE) --locked -p tiercel-tests --test capture counted_load -- --nocapture
+bench-detection: ## score the default rules and Falco's with the tests in ATOMICS, a checkout of Atomic Red Team (as root)
+	@: $${ATOMICS:?see dev/detection/README.md}
+	@dev/setup.sh detection
+	$(CARGO) build --locked -p tiercel-agent
+	/usr/bin/python3 -B dev/detection/atomics.py "$$ATOMICS" $(addprefix --falco-rules ,$(wildcard $(TIERCEL_COMPAT_DIR)/rules))
 
-bench-flood: ## measure the delay from a critical event to its notification during a flood of other alerts
+bench-load: ## count dropped events under heavy load, and time a critical alert during a flood
 	@dev/setup.sh build
 	$(CARGO) build --profile $(PROFILE) --locked $(PROGRAMS)
+	TIERCEL_LOAD_FULL=1 $(CARGO) test --profile $(PROFILE) --locked -p tiercel-tests --test capture counted_load -- --nocapture
 	$(CARGO) test --profile $(PROFILE) --locked -p tiercel-tests --test delivery flood:: -- --nocapture
 
 bench-sensor: ## measure overhead, memory and start-up time of the agent
@@ -199,12 +205,16 @@ bench-web: ## measure how long Overview and an incident take to load with 1,000,
 	$(CARGO) build --profile $(PROFILE) --locked -p tiercel-aggregator -p tiercel-certs -p tiercelctl -p tiercel-loadtest
 	TIERCEL_BENCH=1 $(CARGO) test --profile $(PROFILE) --locked -p tiercel-tests --test operations attacks_of_a_day -- --nocapture
 
-fuzz: ## fuzz all parsers of external input, FUZZ_SECONDS (600) each
-	@dev/setup.sh fuzz
-	@dev/fuzz.sh $(FUZZ_SECONDS)
+##@ Format and lint
 
 # The fast checks are first.
-check: check-format check-workflows check-dependencies check-web ## check format, workflows, dependencies, the web UI and lints; changes nothing
+check: export PATH := $(PATH):$(CURDIR)/.tools/actionlint/bin:$(CURDIR)/.tools/deny/bin
+check: check-format ## check format, workflows, dependencies, the web UI and lints; changes nothing
+	actionlint
+	$(CARGO) deny --locked check bans licenses sources
+	@if $(CARGO) deny fetch db; then $(CARGO) deny --locked check --disable-fetch advisories; \
+	  else echo 'NOT CHECKED: security advisories, because their database cannot be reached'; fi
+	cd aggregator/web && npm run --silent check
 	$(CARGO) clippy --workspace --all-targets --locked -- -D warnings
 
 # The settings of shfmt are in .editorconfig, those of clang-format in .clang-format.
@@ -217,22 +227,6 @@ check-format:
 	$(CARGO) fmt --all --check
 	$(LIST_SCRIPTS) | xargs shfmt --diff
 	$(LIST_C_FILES) | xargs clang-format-19 --dry-run --Werror
-
-check-workflows: export PATH := $(PATH):$(CURDIR)/.tools/actionlint/bin
-check-workflows:
-	@dev/setup.sh check
-	@if command -v actionlint >/dev/null; then actionlint; else echo 'NOT CHECKED: the workflows, because actionlint is missing'; fi
-
-check-dependencies: export PATH := $(PATH):$(CURDIR)/.tools/deny/bin
-check-dependencies:
-	@dev/setup.sh check
-	$(CARGO) deny --locked check bans licenses sources
-	@if $(CARGO) deny fetch db; then $(CARGO) deny --locked check --disable-fetch advisories; \
-	  else echo 'NOT CHECKED: security advisories, because their database cannot be reached'; fi
-
-check-web:
-	@dev/setup.sh check
-	cd aggregator/web && npm run --silent check
 
 fix: ## format the code and apply lint suggestions
 	@dev/setup.sh check
