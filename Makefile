@@ -144,10 +144,10 @@ test-cluster: ## test the Helm chart with HELM_ARGS in the cluster that KUBECONF
 	@[ -n "$$KUBECONFIG" ] || dev/setup.sh cluster
 	@dev/kubernetes/test.sh $(HELM_ARGS)
 
-test-workloads: ## check that benign workloads in disposable hosts raise no false alarms; MINUTES=60 loops them (as root)
+test-workloads: ## check that benign workloads in disposable hosts raise no false alarms; MINUTES=60 loops them (uses sudo)
 	@dev/setup.sh detection
 	$(CARGO) build --locked -p tiercel-agent
-	/usr/bin/python3 -B dev/detection/workloads.py $(addprefix --minutes ,$(MINUTES))
+	dev/as-root.sh /usr/bin/python3 -B dev/detection/workloads.py $(addprefix --minutes ,$(MINUTES))
 
 ##@ Search for bugs
 

@@ -504,8 +504,13 @@ END
 }
 
 need_images() { # need_images NAME...
-  local build name
-  build=dev/hosts/build-image.sh
+  local build=dev/hosts/build-image.sh cache=${XDG_CACHE_HOME:-~/.cache}/tiercel/images name
+  # The files in an image belong to root, so inside the checkout they would break `git clean`.
+  if [ "$(id -u)" -ne 0 ] && [ ! -d "$tools/images" ]; then
+    mkdir -p "$cache" "$tools"
+    ln -sfn "$cache" "$tools/images"
+  fi
+
   mkdir -p "$tools/images"
   for name in "$@"; do "$build" --check "$name" || plan "the test host image $name" as_root "$build" "$name"; done
 }
