@@ -100,7 +100,7 @@ test: ## test every feature (uses sudo); TEST_ARGS takes nextest filters
 
 test-all: ## also run the slow tests: more seeds, an upgrade, large third-party services, workloads and two kernels
 	@dev/setup.sh test-all
-	tests/upgrade/build.sh
+	tests/support/upgrade/build.sh
 	@TIERCEL_SIMULATION_SEEDS=16 dev/test.sh all $(TEST_ARGS)
 	$(MAKE) test-workloads
 	$(MAKE) test-kernels SCENARIOS="smoke response" KERNELS="5.10 newest"

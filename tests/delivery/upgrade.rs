@@ -119,7 +119,7 @@ impl Setup {
 }
 
 fn build_next_release() -> PathBuf {
-    let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("upgrade/build.sh");
+    let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("support/upgrade/build.sh");
     let output = run_bounded(&mut Command::new(script), BUILD_LIMIT).unwrap();
     assert!(
         output.status.success(),

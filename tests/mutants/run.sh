@@ -14,7 +14,7 @@ readonly seeds=${SEEDS:-300}
 # Seeds that must pass without a mutant.
 readonly baseline_seeds=10
 export CARGO_TARGET_DIR=$root/target
-source "$here/../copy-sources.sh"
+source "$here/../support/copy-sources.sh"
 
 say() { printf 'mutants: %s\n' "$*" >&2; }
 

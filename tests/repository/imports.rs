@@ -10,9 +10,10 @@ use crate::sources::{code_lines, files_below, is_test, members, read, root};
 
 #[test]
 fn folders_do_not_import_each_other_in_a_circle() {
-    let sources = members()
-        .into_iter()
-        .map(|member| root().join(member).join("src"));
+    let sources = members().into_iter().map(|member| {
+        let directory = if member == "tests" { "support" } else { "src" };
+        root().join(member).join(directory)
+    });
     let circles: Vec<String> = sources
         .flat_map(|source| {
             circles(&source)

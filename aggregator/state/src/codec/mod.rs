@@ -12,7 +12,7 @@
 //! folder in `tests/formats`, and write its files again as in step 4.
 //!
 //! **After the first release**, a change of a stored type or of the effect of a command needs a
-//! further format. These are the steps from format 6 to 7 (`tests/upgrade/next-format.patch` is a
+//! further format. These are the steps from format 6 to 7 (`tests/support/upgrade/next-format.patch` is a
 //! complete example):
 //!
 //! 1. Raise [`FORMAT`].

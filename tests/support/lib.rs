@@ -4,7 +4,7 @@
 //! and [`harness::Cluster`], which both run their processes as a [`harness::Daemon`].
 //!
 //! [`attacks`] has harmless forms of attacks, grouped by [`attacks::Suite`], and reports which of
-//! them the default rules detect. The tests themselves are in the folders beside `src`.
+//! them the default rules detect. The tests themselves are in the folders beside `support`.
 
 pub mod attacks;
 pub mod harness;

@@ -5,7 +5,7 @@
 set -euo pipefail
 
 readonly here=$(cd "$(dirname "$0")" && pwd)
-readonly root=$(cd "$here/../.." && pwd)
+readonly root=$(cd "$here/../../.." && pwd)
 readonly copy=$root/target/upgrade
 readonly program=$root/target/debug/tiercel-aggregator-next
 source "$here/../copy-sources.sh"
@@ -16,7 +16,7 @@ unset CARGO_MANIFEST_DIR "${!CARGO_PKG_@}"
 
 # Cargo would build the copy again although nothing has changed.
 sources=$(cd "$root" && git ls-files -z --cached --others --exclude-standard \
-  Cargo.lock aggregator detection proto libs tests/upgrade | xargs -0 sha256sum 2>/dev/null |
+  Cargo.lock aggregator detection proto libs tests/support/upgrade | xargs -0 sha256sum 2>/dev/null |
   sha256sum)
 if [ ! -x "$program" ] || [ "$sources" != "$(cat "$program.sources" 2>/dev/null)" ]; then
   copy_sources
