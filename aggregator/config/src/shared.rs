@@ -4,12 +4,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::{Mutex, MutexGuard};
-use prost::Message as _;
-use tiercel_alert::{Alert, Text};
+use tiercel_alert::Text;
 use tiercel_config::Part;
 use tiercel_notify::{InstrumentedNotifier, Receivers};
-use tiercel_proto::{ConvertError, v1};
-use tiercel_state::{InhibitRule, NewConfig, Policy, Route, Sender, StoredAlert, UnixMillis};
+use tiercel_state::{NewConfig, Policy, Route, Router};
 use tokio::sync::watch;
 use uuid::Uuid;
 
@@ -22,10 +20,8 @@ pub struct SharedConfig {
     pub agents_offline_after: Duration,
     /// Certificate names of agents that may report any host name.
     pub honor_hostnames: Vec<Text>,
-    /// The top route.
-    pub route: Route,
-    /// Rules by which an active alert mutes other alerts.
-    pub inhibit_rules: Vec<InhibitRule>,
+    /// `route` and `inhibit_rules`.
+    pub router: Router,
     /// Receivers of notifications, and archives.
     pub receivers: Receivers,
     /// The notifying receivers that neither a route nor the watchdog names.
@@ -58,8 +54,10 @@ impl From<Route> for SharedConfig {
             },
             agents_offline_after: Duration::from_secs(60),
             honor_hostnames: Vec::new(),
-            route,
-            inhibit_rules: Vec::new(),
+            router: Router {
+                root: route,
+                inhibit_rules: Vec::new(),
+            },
             receivers: Receivers::default(),
             unused_receivers: Vec::new(),
             watchdog: None,
@@ -87,46 +85,13 @@ impl SharedConfig {
         Uuid::new_v5(&Uuid::nil(), self.source.values.as_bytes()).as_u128()
     }
 
-    /// Converts an alert to its stored form, with its fingerprint and receivers.
-    pub fn route_alert(
-        &self,
-        mut message: v1::Alert,
-        sender: Sender,
-        now: UnixMillis,
-    ) -> Result<StoredAlert, ConvertError> {
-        message.truncate();
-
-        // The processes are stored apart from the rest of the alert.
-        let processes = v1::AlertProcesses {
-            processes: std::mem::take(&mut message.processes),
-        };
-        let body = message.encode_to_vec();
-        let alert = Alert::try_from(message)?;
-
-        let inhibitions = self
-            .inhibit_rules
-            .iter()
-            .filter_map(|rule| rule.evaluate(&alert, sender.kind))
-            .collect();
-
-        let targets = self.route.targets(&alert, now);
-
-        Ok(StoredAlert {
-            targets: targets.receivers.into(),
-            muted_by: targets.muted_by,
-            inhibitions,
-            processes: processes.encode_to_vec().into(),
-            ..StoredAlert::new(&alert, sender, body.into())
-        })
-    }
-
     /// Returns the receiver for a pending notification. If the receiver `name` was removed from the
     /// configuration, the receiver of the top route replaces it. Returns `None` if this node cannot
     /// use the receiver.
     pub fn notifier(&self, name: &str) -> Option<&InstrumentedNotifier> {
         let is_removed = self.receivers.get(name).is_none() && !self.receivers.is_unavailable(name);
         self.receivers.get(if is_removed {
-            &self.route.receiver
+            &self.router.root.receiver
         } else {
             name
         })

@@ -160,7 +160,7 @@ fn example_is_valid() {
     let config = Config::parse(&path, &text, []).unwrap();
     assert_eq!(config.cluster.members.len(), 3);
     assert_eq!(
-        (config.shared.route.children.len(), config.warnings),
+        (config.shared.router.root.children.len(), config.warnings),
         (2, Vec::new())
     );
 }
@@ -470,7 +470,7 @@ route:
 receivers: [{name: chat, stdout: {}}]
 "#;
     let config = parse(text, &[]).unwrap();
-    let route = &config.shared.route.children[0];
+    let route = &config.shared.router.root.children[0];
     assert_eq!(
         route.condition.as_ref().unwrap().to_string(),
         "k8s.ns.name = prod and proc.name in (shells)"
@@ -711,14 +711,15 @@ inhibit_rules:
         })
     };
     assert_eq!(
-        config.shared.route.group_by,
+        config.shared.router.root.group_by,
         group_by(&["rule"], 30_000, 4 * hour_ms)
     );
 
     // Each child inherits what it does not set. `...` turns grouping off.
     let children: Vec<_> = config
         .shared
-        .route
+        .router
+        .root
         .children
         .iter()
         .map(|child| child.group_by.clone())
@@ -735,8 +736,8 @@ inhibit_rules:
     // The inhibit rule has its defaults too: it lasts 5 minutes, and missing labels are not equal.
     assert_eq!(
         (
-            config.shared.inhibit_rules[0].for_ms,
-            config.shared.inhibit_rules[0].equal_if_missing
+            config.shared.router.inhibit_rules[0].for_ms,
+            config.shared.router.inhibit_rules[0].equal_if_missing
         ),
         (300_000, false)
     );

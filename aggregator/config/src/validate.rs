@@ -17,7 +17,7 @@ use tiercel_history::{ClickHouseOptions, Retention};
 use tiercel_http_client::{HttpOptions, OptionError, is_confidential};
 use tiercel_notify::{AlertTemplate, Receivers, check_label, read_matchers};
 use tiercel_raft::{Member, NodeId, check_address};
-use tiercel_state::{Access, GroupBy, InhibitRule, Policy, Route, TimeInterval};
+use tiercel_state::{Access, GroupBy, InhibitRule, Policy, Route, Router, TimeInterval};
 use tiercel_tls::ClientRole;
 
 use crate::raw::{
@@ -197,12 +197,14 @@ pub(super) fn validate_shared(raw: RawSharedConfig, document: &mut Document) -> 
             .iter()
             .map(|name| name.as_str().into())
             .collect(),
-        route: root_route(raw.route, &definitions, document),
-        inhibit_rules: raw
-            .inhibit_rules
-            .into_iter()
-            .map(|rule| inhibit_rule(rule, document))
-            .collect(),
+        router: Router {
+            root: root_route(raw.route, &definitions, document),
+            inhibit_rules: raw
+                .inhibit_rules
+                .into_iter()
+                .map(|rule| inhibit_rule(rule, document))
+                .collect(),
+        },
         watchdog: raw
             .watchdog
             .map(|watchdog| self::watchdog(watchdog, &receiver_names, document)),
@@ -231,7 +233,7 @@ pub(super) fn validate_shared(raw: RawSharedConfig, document: &mut Document) -> 
 
 /// Archives need no route, so only a notifying receiver can be unused.
 fn is_unused(receiver: &str, config: &SharedConfig) -> bool {
-    let routes = config.route.all();
+    let routes = config.router.root.all();
     let is_routed = routes.iter().any(|(_, route)| &*route.receiver == receiver);
     let is_watchdog = config
         .watchdog

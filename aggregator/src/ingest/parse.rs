@@ -171,7 +171,7 @@ impl Parser {
             message = (&alert).into();
         }
 
-        config.route_alert(message, sender, wall_clock())
+        config.router.route(message, sender, wall_clock())
     }
 
     /// Replaces the host name by the name in the certificate of the agent, which may not report

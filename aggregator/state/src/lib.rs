@@ -10,7 +10,7 @@
 //! - [`State`] has all tables. [`State::apply`] is the way to change them.
 //! - A [`Command`] is an entry of the Raft log. It yields a [`Reply`] for its proposer, and
 //!   [`Effect`]s for this node: alerts for the history, and notifications to send.
-//! - A [`StoredAlert`] is an alert that the leader has parsed and routed with the [`Route`] tree.
+//! - A [`StoredAlert`] is an alert that the leader has parsed and routed with the [`Router`].
 //!   Each accepted alert gets exactly one [`AlertOutcome`].
 //! - An [`Incident`] has the alerts of one origin, such as a login or a workload, divided into
 //!   findings. It is the only thing that people decide about.
@@ -90,6 +90,7 @@ pub use notification::{
 };
 pub use policy::Policy;
 pub use routing::route::{GroupBy, InhibitRule, Route, RouteResult, Targets};
+pub use routing::router::Router;
 pub use routing::time_interval::{Period, TimeInterval};
 pub use spools::{DIRECT_SPOOL, is_reserved, member_spool};
 pub use suppress::silences::{Matchers, Recurrence, Silence, SilenceState};

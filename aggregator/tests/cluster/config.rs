@@ -42,7 +42,7 @@ async fn agreed(bench: &Bench, nodes: &[u64], receiver: &str) -> u64 {
             let current = bench.node(*node).config();
             (
                 current.status().version,
-                current.get().route.receiver.to_string(),
+                current.get().router.root.receiver.to_string(),
             )
         });
         let versions: Vec<_> = versions.collect();
@@ -232,7 +232,8 @@ fn each_alert_is_notified_by_one_version() {
                 Answer::Ack(sent + BATCH)
             );
             sent += BATCH;
-            let leader_has_switched = &*bench.node(leader).config().get().route.receiver == "after";
+            let leader_has_switched =
+                &*bench.node(leader).config().get().router.root.receiver == "after";
             if leader_has_switched {
                 batches_left -= 1;
             }

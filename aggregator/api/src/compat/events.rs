@@ -100,7 +100,8 @@ pub(crate) async fn add(
     let alert = api
         .config
         .get()
-        .route_alert((&alert).into(), sender, api.view.now())
+        .router
+        .route((&alert).into(), sender, api.view.now())
         .map_err(|error| invalid(&error))?;
     api.spool.store(vec![alert]).await?;
     Ok(Json(json!("{}")))

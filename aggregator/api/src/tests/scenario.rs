@@ -99,7 +99,7 @@ impl Scenario {
         self.run_timers(at);
 
         let items = alerts.iter().map(|alert| {
-            let stored = self.config.route_alert(alert.into(), sender.clone(), at);
+            let stored = self.config.router.route(alert.into(), sender.clone(), at);
             Item::Alert(stored.unwrap())
         });
         let admission = Admission {

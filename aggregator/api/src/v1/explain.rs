@@ -54,7 +54,7 @@ fn count(
     mut query: Query,
 ) -> Result<rest::Routes, HistoryError> {
     let started = Instant::now();
-    let routes = config.route.all();
+    let routes = config.router.root.all();
     let mut counts = vec![0; routes.len()];
     let mut result = rest::Routes::default();
 
@@ -68,7 +68,7 @@ fn count(
 
             // `select` calls back with each route that gets the alert. Routes have no IDs, so their
             // index is found by their address in memory.
-            config.route.select(&alert, &mut |selected| {
+            config.router.root.select(&alert, &mut |selected| {
                 let index = routes
                     .iter()
                     .position(|(_, route)| std::ptr::eq(*route, selected));
@@ -160,7 +160,8 @@ fn explain(api: &Api, text: &str, sender: Sender) -> Result<Json<rest::RouteTest
     let stored = api
         .config
         .get()
-        .route_alert((&alert).into(), sender, api.view.now())
+        .router
+        .route((&alert).into(), sender, api.view.now())
         .map_err(|error| invalid_alert(&error))?;
 
     let now = api.view.now();
@@ -180,7 +181,7 @@ fn explain(api: &Api, text: &str, sender: Sender) -> Result<Json<rest::RouteTest
     // reason.
     let mut routes = Vec::new();
     let mut other_routes = Vec::new();
-    for (path, receiver, result) in api.config.get().route.explain(&alert, now) {
+    for (path, receiver, result) in api.config.get().router.root.explain(&alert, now) {
         let reason = match result {
             RouteResult::Selected(target) => {
                 routes.push(route(path, &target, &explanation));

@@ -123,7 +123,8 @@ fn test_notification(
     let alert = api
         .config
         .get()
-        .route_alert((&alert).into(), sender, api.view.now())
+        .router
+        .route((&alert).into(), sender, api.view.now())
         .map_err(|_| failed())?;
 
     // The alert is not stored, so it has no sequence number.

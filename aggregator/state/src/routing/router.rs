@@ -1,0 +1,58 @@
+//! Routes an alert before it is proposed. The result is written to the log, so replicas never
+//! evaluate routes themselves.
+
+use prost::Message as _;
+use tiercel_alert::Alert;
+use tiercel_proto::{ConvertError, v1};
+
+use super::route::{InhibitRule, Route};
+use crate::{Sender, StoredAlert, UnixMillis};
+
+/// The route tree and the inhibition rules.
+#[derive(Debug, Clone)]
+pub struct Router {
+    /// The top-level route, which matches every alert.
+    pub root: Route,
+    /// Rules by which an active alert mutes other alerts.
+    pub inhibit_rules: Vec<InhibitRule>,
+}
+
+impl Router {
+    /// Converts an alert to its stored form, with its fingerprint, receivers and inhibitions.
+    /// Oversized values are truncated. Time intervals are evaluated at `now`.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the message is not a valid alert.
+    pub fn route(
+        &self,
+        mut message: v1::Alert,
+        sender: Sender,
+        now: UnixMillis,
+    ) -> Result<StoredAlert, ConvertError> {
+        message.truncate();
+
+        // The processes are stored apart from the rest of the alert.
+        let processes = v1::AlertProcesses {
+            processes: std::mem::take(&mut message.processes),
+        };
+        let body = message.encode_to_vec();
+        let alert = Alert::try_from(message)?;
+
+        let inhibitions = self
+            .inhibit_rules
+            .iter()
+            .filter_map(|rule| rule.evaluate(&alert, sender.kind))
+            .collect();
+
+        let targets = self.root.targets(&alert, now);
+
+        Ok(StoredAlert {
+            targets: targets.receivers.into(),
+            muted_by: targets.muted_by,
+            inhibitions,
+            processes: processes.encode_to_vec().into(),
+            ..StoredAlert::new(&alert, sender, body.into())
+        })
+    }
+}
