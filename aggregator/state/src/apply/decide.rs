@@ -5,7 +5,7 @@ use std::sync::Arc;
 use tiercel_alert::{Priority, Text};
 use tiercel_proto::AlertId;
 
-use super::converse::{Offer, Passed};
+use super::notify::{Offer, Passed};
 use super::responses;
 use crate::delivery::conversation::Subject;
 use crate::delivery::digest::Entry;

@@ -4,15 +4,17 @@
 mod activity;
 mod cancel;
 mod content;
-mod converse;
 mod decide;
 mod delivery;
 pub(crate) mod delivery_log;
 mod explain;
+mod messages;
+mod notify;
 #[cfg(test)]
 mod render;
 mod responses;
 mod restore;
+mod send;
 mod triage;
 mod user_actions;
 

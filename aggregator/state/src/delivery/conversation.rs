@@ -10,7 +10,7 @@
 //! | above a rate limit | the rule | waits for `summary_interval` | further messages |
 //!
 //! The functions here only decide. They compare what a receiver was told with what is true now, and
-//! `apply/converse.rs` carries out their result.
+//! `apply/` carries out their result.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
