@@ -20,9 +20,10 @@
 //! # Where to start reading
 //!
 //! Begin with `command.rs` and `apply/mod.rs`. Then follow an alert through `apply/decide.rs` into
-//! its incident (`triage/incident.rs`) and its conversations (`delivery/conversation.rs`), and its
-//! notification through `apply/delivery.rs`. Only `apply/` changes several tables together; the
-//! other folders define the tables. Read [`codec`] before you change a stored type.
+//! its incident (`triage/incident.rs`) and through `apply/notify.rs` into its conversations
+//! (`delivery/conversation.rs`). `apply/send.rs` enqueues its notification, and `apply/delivery.rs`
+//! records the result. Only `apply/` changes several tables together; the other folders define the
+//! tables. Read [`codec`] before you change a stored type.
 
 mod accounts;
 mod alert;

@@ -1,117 +1,333 @@
-//! Sends a finding to a receiver, batches it with others, or counts it in a rate-limit summary.
+//! Queues an alert for its receivers. For each one, [`State::notify_receiver`] deduplicates the
+//! alert, chooses an [`Action`], carries it out, and updates the finding's notification log.
 
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 
 use tiercel_alert::Text;
+use tiercel_proto::AlertId;
 
-use crate::delivery::conversation::{Conversation, Subject, SubjectKey, Urgency};
+use crate::delivery::conversation::{Conversation, Subject, SubjectKey};
 use crate::delivery::conversations::{RECORD_BYTES, Timer};
 use crate::delivery::digest::{Added, Digest, Entry};
 use crate::policy::OTHER_RULES;
 use crate::suppress::rate_limits::RateLimited;
-use crate::{Effect, Policy, State, StoredAlert};
+use crate::triage::finding::{Finding, Mark, Reported};
+use crate::triage::incident::Novelty;
+use crate::triage::incidents::TriagedAlert;
+use crate::{AlertOutcome, Audience, Effect, Incident, Policy, State, StoredAlert, Target};
 
-/// A finding for a receiver that does not know it.
-#[derive(Debug)]
-pub(super) struct Offer<'a> {
-    pub(super) receiver: &'a Text,
-    pub(super) subject: Arc<Subject>,
-    pub(super) alert: &'a StoredAlert,
-    pub(super) entry: Entry,
-    /// Whether the finding goes into a summary, whatever the rate limit says.
-    pub(super) must_summarise: bool,
-}
+/// The rule name of the summary that several rules share.
+static SHARED_SUMMARY: LazyLock<Text> = LazyLock::new(|| OTHER_RULES.into());
 
-/// What has become of an [`Offer`].
-#[derive(Debug, Clone, Copy)]
-pub(super) struct Passed {
-    /// Time until the finding may be sent again, if that is longer than the deduplication window.
-    pub(super) repeat_ms: u64,
-    /// Whether its notification does not name the finding.
-    pub(super) is_only_counted: bool,
-    pub(super) is_rate_limited: bool,
-}
-
-impl Passed {
-    pub(super) fn at_once() -> Self {
-        Self {
-            repeat_ms: 0,
-            is_only_counted: false,
-            is_rate_limited: false,
-        }
-    }
+/// How a finding reaches one receiver.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Action {
+    /// Send it in its own notification.
+    SendNow,
+    /// Send it as soon as the conversation's pending notification completes.
+    SendAfterPending,
+    /// Send it with other findings when the conversation's timer fires.
+    Batch,
+    /// Count it in a summary, because it exceeds a rate limit.
+    RateLimit(RateLimited),
+    /// Count it in a summary, because its sender has used up its quota for this receiver.
+    OverQuota,
 }
 
 impl State {
-    /// Sends a finding at once, lets it wait in its conversation, or counts it in a summary.
-    /// `rate_limit` is the result of the rate limit, once it has been charged for the alert.
-    pub(super) fn pass(
+    /// Queues the alert for every receiver that hasn't already been notified about it.
+    pub(super) fn notify(
         &mut self,
-        offer: Offer<'_>,
-        rate_limit: &mut Option<Result<(), RateLimited>>,
+        triaged: &TriagedAlert<'_>,
         policy: &Policy,
         effects: &mut Vec<Effect>,
-    ) -> Passed {
-        let receiver = offer.receiver;
-        if offer.must_summarise {
-            self.counters.routed_rate_limited += 1;
-            let limited = RateLimited::of_rule(&offer.entry.rule, true);
-            return self.summarise(receiver, offer.entry, &limited, policy);
+    ) -> AlertOutcome {
+        let mut notified: Vec<Text> = Vec::new();
+        let mut is_rate_limited = false;
+        let mut rate_limit_verdict = None;
+
+        for target in triaged.alert.targets.iter() {
+            match self.notify_receiver(triaged, target, &mut rate_limit_verdict, policy, effects) {
+                None => {}
+                Some(Action::RateLimit(_)) => is_rate_limited = true,
+                Some(
+                    Action::SendNow | Action::SendAfterPending | Action::Batch | Action::OverQuota,
+                ) => {
+                    notified.push(target.receiver.clone());
+                }
+            }
         }
 
-        if !self.has_room_for(&offer) {
-            self.counters.routed_overflowed += 1;
-            let limited = RateLimited::of_rule(&offer.entry.rule, false);
-            return Passed {
-                is_rate_limited: false,
-                ..self.summarise(receiver, offer.entry, &limited, policy)
-            };
-        }
-
-        let key = &offer.subject.key;
-        let urgency = self.situation(receiver, key).urgency(&offer.entry);
-        let must_wait = match urgency {
-            Urgency::Urgent => false,
-            Urgency::Repetition => self.pending_before(receiver, key).is_some(),
-            Urgency::Waits => true,
+        let outcome = if !notified.is_empty() {
+            let receivers = notified.into();
+            AlertOutcome::Notified { receivers }
+        } else if is_rate_limited {
+            AlertOutcome::RateLimited
+        } else if let Some(of) = self.duplicate_of(triaged, policy) {
+            return AlertOutcome::Duplicate { of };
+        } else {
+            AlertOutcome::NoRoute
         };
-        if must_wait {
-            return self.let_wait(offer, urgency, effects);
-        }
 
-        let rate_limit =
-            rate_limit.get_or_insert_with(|| self.rate_limits.take(offer.alert, self.now, policy));
-        if let Err(limited) = rate_limit {
-            self.counters.routed_rate_limited += 1;
-            return self.summarise(receiver, offer.entry, limited, policy);
+        let now = self.now;
+        if let Some(finding) = self.finding_mut(triaged) {
+            finding.reported = Some(Reported {
+                alert: triaged.id,
+                number: finding.alerts,
+                at: now,
+            });
         }
-
-        self.counters.routed_notified += 1;
-        self.send_at_once(offer, effects);
-        Passed::at_once()
+        outcome
     }
 
-    fn has_room_for(&mut self, offer: &Offer<'_>) -> bool {
-        let sender = offer.entry.originator();
-        if self.conversations.has_room(offer.receiver, &sender) {
+    /// Returns the action taken, or `None` if the alert is a duplicate for this receiver.
+    ///
+    /// An alert's receivers share `rate_limit_verdict`, so that the limit is charged at most once.
+    fn notify_receiver(
+        &mut self,
+        triaged: &TriagedAlert<'_>,
+        target: &Target,
+        rate_limit_verdict: &mut Option<Action>,
+        policy: &Policy,
+        effects: &mut Vec<Effect>,
+    ) -> Option<Action> {
+        let (alert, receiver) = (triaged.alert, &target.receiver);
+        let incident = self.incidents.get(triaged.incident)?;
+        let finding = incident.finding(alert.fingerprint)?;
+
+        // Deduplicate.
+        let last = finding.mark_of(receiver);
+        let is_known =
+            last.is_some_and(|last| last.covers(alert.priority, self.now, self.cancellations));
+        let has_spread = is_known && has_spread(triaged, incident, target.audience);
+        if is_known && !has_spread && !triaged.is_overflow() {
+            return None;
+        }
+
+        // Describe the finding for this receiver.
+        let number = finding.alerts;
+        let mut entry = Entry::new(triaged.id, alert, self.now);
+        entry.incident = Some(incident.id);
+        entry.number = number;
+        entry.suppressed = last.map_or(0, |last| number - last.number - 1);
+        if has_spread {
+            entry.resource = resource_with_node(alert);
+        }
+        let subject = Subject::for_target(target, incident.row, &entry, policy);
+
+        // Choose an action. The alerts in an overflow finding differ from each other, so they are
+        // counted where others would be dropped as duplicates.
+        let mut action = if is_known && triaged.is_overflow() {
+            Action::RateLimit(RateLimited {
+                is_sender_wide: false,
+                is_notified: true,
+            })
+        } else {
+            self.choose_action(receiver, &subject.key, &entry)
+        };
+        if action == Action::SendNow {
+            action =
+                *rate_limit_verdict.get_or_insert_with(|| self.charge_rate_limit(alert, policy));
+        }
+
+        // Carry it out. The repeat interval applies only to batched findings.
+        let mut dedup_ms = policy.dedup_window_ms;
+        if action == Action::Batch {
+            dedup_ms = dedup_ms.max(subject.repeat_ms);
+        }
+        let is_named = self.carry_out(action, receiver, subject, entry, policy, effects);
+        self.log_notification(triaged, receiver, number, dedup_ms, is_named);
+        Some(action)
+    }
+
+    /// Chooses an action without regard to rate limits.
+    fn choose_action(&mut self, receiver: &Text, subject: &SubjectKey, entry: &Entry) -> Action {
+        if !self.make_room_for(receiver, entry) {
+            return Action::OverQuota;
+        }
+
+        let conversation = self.conversation_view(receiver, subject);
+        if conversation.repeats_lead(entry) {
+            match self.blocking_notification(receiver, subject) {
+                Some(_) => Action::SendAfterPending,
+                None => Action::SendNow,
+            }
+        } else if conversation.is_urgent(entry) {
+            Action::SendNow
+        } else {
+            Action::Batch
+        }
+    }
+
+    /// Returns whether the entry's sender is within its quota, after a sweep if necessary.
+    fn make_room_for(&mut self, receiver: &Text, entry: &Entry) -> bool {
+        let sender = entry.originator();
+        if self.conversations.has_room(receiver, &sender) {
             return true;
         }
 
-        // The share of the sender still includes the notifications that were delivered since the
-        // last sweep, so a sweep may free some room.
+        // Notifications delivered since the last sweep still count against the quota.
         let is_urgent = true;
         self.sweep_conversations(is_urgent);
-        self.conversations.has_room(offer.receiver, &sender)
+        self.conversations.has_room(receiver, &sender)
+    }
+
+    fn charge_rate_limit(&mut self, alert: &StoredAlert, policy: &Policy) -> Action {
+        match self.rate_limits.take(alert, self.now, policy) {
+            Ok(()) => Action::SendNow,
+            Err(limited) => Action::RateLimit(limited),
+        }
+    }
+
+    /// Returns whether a notification will name the finding, as opposed to only counting it.
+    fn carry_out(
+        &mut self,
+        action: Action,
+        receiver: &Text,
+        subject: Subject,
+        entry: Entry,
+        policy: &Policy,
+        effects: &mut Vec<Effect>,
+    ) -> bool {
+        self.counters.routed += 1;
+        match action {
+            Action::SendNow => {
+                self.counters.routed_notified += 1;
+                self.send_now(receiver, subject, entry, effects);
+                true
+            }
+            Action::SendAfterPending | Action::Batch => {
+                let is_due_now = action == Action::SendAfterPending;
+                let added = self.add_to_batch(receiver, subject, entry, is_due_now, effects);
+                match added {
+                    Added::Named | Added::Counted => self.counters.routed_grouped += 1,
+                    Added::Renewed => self.counters.routed_known += 1,
+                }
+                added != Added::Counted
+            }
+            Action::RateLimit(limited) => {
+                self.counters.routed_rate_limited += 1;
+                self.add_to_summary(receiver, entry, limited, policy);
+                false
+            }
+            Action::OverQuota => {
+                self.counters.routed_overflowed += 1;
+                let limited = RateLimited {
+                    is_sender_wide: false,
+                    is_notified: false,
+                };
+                self.add_to_summary(receiver, entry, limited, policy);
+                false
+            }
+        }
+    }
+
+    fn send_now(
+        &mut self,
+        receiver: &Text,
+        subject: Subject,
+        entry: Entry,
+        effects: &mut Vec<Effect>,
+    ) {
+        let key = subject.key.clone();
+
+        // The finding takes a notification and a message.
+        self.charge(receiver, &entry, 2 * RECORD_BYTES);
+        self.conversation_for(receiver, subject, &entry);
+        let message = self.send(receiver, &key, Digest::of(entry), effects);
+
+        if let Some(conversation) = self.conversations.get_mut(receiver, &key) {
+            conversation.lead = message;
+            conversation.active_at = self.now;
+        }
+    }
+
+    fn add_to_batch(
+        &mut self,
+        receiver: &Text,
+        subject: Subject,
+        entry: Entry,
+        is_due_now: bool,
+        effects: &mut Vec<Effect>,
+    ) -> Added {
+        let key = subject.key.clone();
+
+        let waiting = self.waiting_digest(receiver, subject, &entry, is_due_now);
+        let added = waiting.add(entry.clone());
+        if added == Added::Named {
+            self.charge(receiver, &entry, 0);
+        }
+
+        // A group without `group_wait` is due at once.
+        self.send_waiting(receiver, &key, effects);
+        added
+    }
+
+    fn add_to_summary(
+        &mut self,
+        receiver: &Text,
+        entry: Entry,
+        limited: RateLimited,
+        policy: &Policy,
+    ) {
+        let rule = if limited.is_sender_wide {
+            &*SHARED_SUMMARY
+        } else {
+            &entry.rule
+        };
+        let mut subject = Subject::limit(rule.clone(), policy);
+        if !self
+            .conversations
+            .has_room_for_limit(receiver, &subject.key)
+        {
+            subject = Subject::limit(SHARED_SUMMARY.clone(), policy);
+        }
+
+        let is_due_now = false;
+        self.waiting_digest(receiver, subject, &entry, is_due_now)
+            .summarise(entry, limited.is_notified);
+    }
+
+    /// Returns the digest in which a finding waits. The first finding sets the timer.
+    fn waiting_digest(
+        &mut self,
+        receiver: &Text,
+        subject: Subject,
+        entry: &Entry,
+        is_due_now: bool,
+    ) -> &mut Digest {
+        let now = self.now;
+        let key = subject.key.clone();
+
+        let conversation = self.conversation_for(receiver, subject, entry);
+        conversation.active_at = now;
+        if conversation.waiting.is_none() {
+            let due = if is_due_now {
+                now
+            } else {
+                conversation.due_after(now)
+            };
+            conversation.due = due;
+            conversation.waiting = Some(Digest::begin(entry));
+            self.conversations
+                .set_timer(due, receiver, Timer::Send(key.clone()));
+        }
+
+        self.conversations
+            .get_mut(receiver, &key)
+            .and_then(|conversation| conversation.waiting.as_mut())
+            .expect("the digest was begun above")
     }
 
     /// Returns the conversation to which a finding is added, and begins it if necessary.
     fn conversation_for(
         &mut self,
         receiver: &Text,
-        subject: Arc<Subject>,
+        subject: Subject,
         entry: &Entry,
     ) -> &mut Conversation {
         let now = self.now;
+        let subject = Arc::new(subject);
         let receiver = self.conversations.receiver_mut(receiver);
 
         let conversation = receiver
@@ -134,110 +350,73 @@ impl State {
         shares.charge(&entry.originator(), entry.bytes() + further_bytes);
     }
 
-    fn send_at_once(&mut self, offer: Offer<'_>, effects: &mut Vec<Effect>) {
-        let (receiver, key) = (offer.receiver, offer.subject.key.clone());
-
-        // The finding takes a notification and a message.
-        self.charge(receiver, &offer.entry, 2 * RECORD_BYTES);
-        self.conversation_for(receiver, offer.subject, &offer.entry);
-        let message = self.send(receiver, &key, Digest::of(offer.entry), effects);
-
-        let now = self.now;
-        if let Some(conversation) = self.conversations.get_mut(receiver, &key) {
-            conversation.lead = message;
-            conversation.active_at = now;
-        }
-    }
-
-    fn let_wait(
+    /// Records that the receiver knows the finding up to its alert `number`, which makes later
+    /// alerts duplicates for the next `dedup_ms`.
+    fn log_notification(
         &mut self,
-        offer: Offer<'_>,
-        urgency: Urgency,
-        effects: &mut Vec<Effect>,
-    ) -> Passed {
-        let Offer {
-            receiver,
-            subject,
-            entry,
-            ..
-        } = offer;
-        let key = subject.key.clone();
-
-        // A repetition waits only for the pending notification. Its finding may be sent again as
-        // soon as the deduplication window has ended, so it has no repeat interval.
-        let is_repetition = urgency == Urgency::Repetition;
-        let repeat_ms = if is_repetition { 0 } else { subject.repeat_ms };
-
-        let waiting = self.waiting_digest(receiver, subject, &entry, urgency);
-        let added = waiting.add(entry.clone());
-        if added == Added::Named {
-            self.charge(receiver, &entry, 0);
-        }
-        match added {
-            Added::Named | Added::Counted => self.counters.routed_grouped += 1,
-            Added::Renewed => self.counters.routed_known += 1,
-        }
-
-        // A group without `group_wait` is due at once.
-        self.send_waiting(receiver, &key, effects);
-        Passed {
-            repeat_ms,
-            is_only_counted: added == Added::Counted,
-            is_rate_limited: false,
-        }
-    }
-
-    fn summarise(
-        &mut self,
+        triaged: &TriagedAlert<'_>,
         receiver: &Text,
-        entry: Entry,
-        limited: &RateLimited,
-        policy: &Policy,
-    ) -> Passed {
-        let mut subject = Subject::limit(limited.summary_rule.clone(), policy);
-        if !self
-            .conversations
-            .has_room_for_limit(receiver, &subject.key)
-        {
-            subject = Subject::limit(OTHER_RULES.into(), policy);
+        number: u64,
+        dedup_ms: u64,
+        is_named: bool,
+    ) {
+        let logged = Mark {
+            receiver: receiver.clone(),
+            priority: triaged.alert.priority,
+            until: self.now.plus_ms(dedup_ms),
+            number,
+            cancellations: (!is_named).then_some(self.cancellations),
+        };
+        if let Some(finding) = self.finding_mut(triaged) {
+            finding.set_mark(logged);
         }
 
-        self.waiting_digest(receiver, Arc::new(subject), &entry, Urgency::Waits)
-            .summarise(entry, limited.is_notified);
-        Passed {
-            repeat_ms: 0,
-            is_only_counted: true,
-            is_rate_limited: true,
+        if !is_named {
+            self.flag_unreported(triaged);
         }
     }
 
-    /// Returns the digest in which a finding waits. The first finding sets the timer.
-    fn waiting_digest(
-        &mut self,
-        receiver: &Text,
-        subject: Arc<Subject>,
-        entry: &Entry,
-        urgency: Urgency,
-    ) -> &mut Digest {
-        let now = self.now;
-        let key = subject.key.clone();
+    /// For an alert that notified nobody, returns the earlier alert that it duplicates.
+    fn duplicate_of(&self, triaged: &TriagedAlert<'_>, policy: &Policy) -> Option<AlertId> {
+        let alert = triaged.alert;
+        let finding = self
+            .incidents
+            .finding(triaged.incident, alert.fingerprint)?;
+        let reported = finding.reported?;
 
-        let conversation = self.conversation_for(receiver, subject, entry);
-        conversation.active_at = now;
-        if conversation.waiting.is_none() {
-            let due = match urgency {
-                Urgency::Urgent | Urgency::Repetition => now,
-                Urgency::Waits => conversation.due_after(now),
-            };
-            conversation.due = due;
-            conversation.waiting = Some(Digest::begin(entry));
-            self.conversations
-                .set_timer(due, receiver, Timer::Send(key.clone()));
-        }
-
-        self.conversations
-            .get_mut(receiver, &key)
-            .and_then(|conversation| conversation.waiting.as_mut())
-            .expect("the digest was begun above")
+        let has_receivers = !alert.targets.is_empty();
+        let is_in_window = self.now.since_ms(reported.at) < policy.dedup_window_ms;
+        (has_receivers || is_in_window).then_some(reported.alert)
     }
+
+    fn finding_mut(&mut self, triaged: &TriagedAlert<'_>) -> Option<&mut Finding> {
+        self.incidents
+            .finding_mut(triaged.incident, triaged.alert.fingerprint)
+    }
+}
+
+/// Returns whether a known finding has reached a pod or host that is worth another notification.
+fn has_spread(triaged: &TriagedAlert<'_>, incident: &Incident, audience: Audience) -> bool {
+    match triaged.novelty {
+        Novelty::SecondSender => true,
+        // A new place counts only if it reopened the incident or fits in the incident's bounded
+        // list of places. Otherwise a CronJob, with a new pod for each run, would cause replies
+        // forever.
+        Novelty::NewPlace => {
+            audience == Audience::People
+                && (triaged.has_reopened || incident.lists_place_of(triaged.alert))
+        }
+        Novelty::NewFinding | Novelty::Repetition => false,
+    }
+}
+
+/// Names the place that a finding spread to, such as `shop/cart on node-7`. An agent is named by
+/// its certificate, because it can claim anything else.
+fn resource_with_node(alert: &StoredAlert) -> Text {
+    let node = if alert.sender.is_agent() {
+        &alert.sender.name
+    } else {
+        &alert.hostname
+    };
+    format!("{} on {node}", alert.resource).into()
 }

@@ -6,7 +6,7 @@ use tiercel_alert::Text;
 use tiercel_proto::Sequence;
 
 use crate::delivery::conversation::{
-    Conversation, Message, Situation, Step, Subject, SubjectKey, Update,
+    Conversation, ConversationView, Message, Subject, SubjectKey, Update,
 };
 use crate::delivery::conversations::Timer;
 use crate::delivery::digest::{Digest, Entry};
@@ -26,21 +26,21 @@ impl State {
         }
     }
 
-    pub(super) fn situation<'a>(
+    pub(super) fn conversation_view<'a>(
         &'a self,
         receiver: &Text,
         subject: &'a SubjectKey,
-    ) -> Situation<'a> {
+    ) -> ConversationView<'a> {
         let conversation = self.conversations.get(receiver, subject);
         let is_quiet = conversation.is_none_or(|conversation| conversation.is_quiet(self.now));
 
         let lead = conversation
-            .filter(|_| !is_quiet || self.pending_before(receiver, subject).is_some())
+            .filter(|_| !is_quiet || self.blocking_notification(receiver, subject).is_some())
             .and_then(|conversation| conversation.lead)
             .and_then(|key| Some((key, self.conversations.message(receiver, key)?)))
             .filter(|(_, message)| self.has_arrived_or_will(message));
 
-        Situation {
+        ConversationView {
             subject,
             lead,
             is_quiet,
@@ -54,7 +54,11 @@ impl State {
     }
 
     /// Returns the notification for which the further findings of a conversation wait.
-    pub(super) fn pending_before(&self, receiver: &Text, subject: &SubjectKey) -> Option<&Row> {
+    pub(super) fn blocking_notification(
+        &self,
+        receiver: &Text,
+        subject: &SubjectKey,
+    ) -> Option<&Row> {
         let last = self.conversations.get(receiver, subject)?.last?;
         self.outbox.get(last).filter(|row| row.is_awaited())
     }
@@ -103,7 +107,7 @@ impl State {
             return;
         }
 
-        let pending = self.pending_before(receiver, subject);
+        let pending = self.blocking_notification(receiver, subject);
         if pending.is_none_or(|row| waiting.priority.is_above(row.digest.priority)) {
             self.flush(receiver, subject, effects);
         }
@@ -164,16 +168,12 @@ impl State {
         let first_sender = digest.named().next().map(Entry::originator);
         let owner = first_sender.unwrap_or_else(|| conversation.owner.clone());
 
-        let known = |key| {
+        let find_message = |key| {
             let message = self.conversations.message(receiver, key);
             message.filter(|message| self.has_arrived_or_will(message))
         };
-        let step = self.situation(receiver, key).step(&subject, &digest, known);
-        let (purpose, message) = match step {
-            Step::Post(message) => (Purpose::Post, message),
-            Step::Repeat(message) => (Purpose::Repeat, message),
-            Step::Reply(message) => (Purpose::Reply, message),
-        };
+        let view = self.conversation_view(receiver, key);
+        let (purpose, message) = view.choose_message(&subject, &digest, find_message);
 
         let digest = Arc::new(digest);
         let row = Row::new(

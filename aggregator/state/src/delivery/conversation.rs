@@ -20,11 +20,12 @@ use tiercel_alert::{Priority, RowKey, SpreadKey, Text};
 use tiercel_proto::AlertId;
 
 use super::digest::{Digest, Entry};
+use super::outbox::Purpose;
 use crate::keys::hash_texts;
 use crate::triage::incidents::Incidents;
 use crate::{
     Audience, GroupKey, Grouping, Incident, IncidentStatus, MessageKey, NotificationId, Policy,
-    Sender, UnixMillis,
+    Sender, Target, UnixMillis,
 };
 
 const HOUR_MS: u64 = 3_600_000;
@@ -120,18 +121,6 @@ pub(crate) struct Message {
     pub(crate) last_number: u64,
 }
 
-/// How findings reach the receiver.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Step {
-    /// A new message, which wakes people.
-    Post(MessageKey),
-    /// The finding of a message has occurred again. The message is edited if the receiver can do
-    /// that, and otherwise sent again.
-    Repeat(MessageKey),
-    /// A reply to a message.
-    Reply(MessageKey),
-}
-
 /// How a message has to change.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Update {
@@ -141,7 +130,16 @@ pub(crate) enum Update {
 }
 
 impl Subject {
-    pub(crate) fn row(row: RowKey, policy: &Policy) -> Self {
+    /// Returns the subject under which a receiver gets a finding. `row` is the incident's queue row.
+    pub(crate) fn for_target(target: &Target, row: RowKey, entry: &Entry, policy: &Policy) -> Self {
+        match (&target.group, target.audience) {
+            (Some(grouping), audience) => Self::group(grouping, audience, policy),
+            (None, Audience::People) => Self::row(row, policy),
+            (None, Audience::Programs) => Self::activity(entry, policy.dedup_window_ms),
+        }
+    }
+
+    fn row(row: RowKey, policy: &Policy) -> Self {
         Self {
             key: SubjectKey::Row(row),
             audience: Audience::People,
@@ -167,7 +165,7 @@ impl Subject {
         }
     }
 
-    pub(crate) fn group(grouping: &Grouping, audience: Audience, policy: &Policy) -> Self {
+    fn group(grouping: &Grouping, audience: Audience, policy: &Policy) -> Self {
         Self {
             key: SubjectKey::Group(grouping.key),
             audience,
@@ -258,7 +256,7 @@ impl Conversation {
 
 /// What a receiver knows about a subject, and what is true now.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Situation<'a> {
+pub(crate) struct ConversationView<'a> {
     pub(crate) subject: &'a SubjectKey,
     /// The message that further findings continue, if it has reached the receiver or will.
     pub(crate) lead: Option<(MessageKey, &'a Message)>,
@@ -269,50 +267,32 @@ pub(crate) struct Situation<'a> {
     pub(crate) now: UnixMillis,
 }
 
-/// When a new finding is sent.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Urgency {
-    /// At once, in a notification of its own.
-    Urgent,
-    /// At once too, unless the previous notification of the conversation is still pending.
-    Repetition,
-    /// Together with others, when the timer of the conversation is due.
-    Waits,
-}
+impl ConversationView<'_> {
+    /// Returns whether the finding is the one that the lead message already shows.
+    pub(crate) fn repeats_lead(&self, entry: &Entry) -> bool {
+        self.lead
+            .is_some_and(|(_, lead)| lead.is_repeated_by(entry, self.now))
+    }
 
-impl Situation<'_> {
-    pub(crate) fn urgency(&self, entry: &Entry) -> Urgency {
-        if matches!(self.subject, SubjectKey::Group(_) | SubjectKey::Limit(_)) {
-            return Urgency::Waits;
-        }
-        let Some((_, lead)) = self.lead else {
-            return Urgency::Urgent;
-        };
-
-        if lead.is_repeated_by(entry, self.now) {
-            return Urgency::Repetition;
-        }
-        if self.is_quiet && matches!(self.subject, SubjectKey::Activity(_)) {
-            return Urgency::Urgent;
-        }
-
-        let wakes = entry
-            .incident
-            .is_some_and(|incident| self.wakes(lead, incident, entry.priority));
-        if wakes {
-            Urgency::Urgent
-        } else {
-            Urgency::Waits
+    /// Returns whether the finding gets its own notification instead of waiting for the timer.
+    pub(crate) fn is_urgent(&self, entry: &Entry) -> bool {
+        match (self.subject, self.lead) {
+            (SubjectKey::Group(_) | SubjectKey::Limit(_), _) => false,
+            (SubjectKey::Row(_) | SubjectKey::Activity(_), None) => true,
+            (SubjectKey::Activity(_), _) if self.is_quiet => true,
+            (SubjectKey::Row(_) | SubjectKey::Activity(_), Some((_, lead))) => entry
+                .incident
+                .is_some_and(|incident| self.needs_new_message(lead, incident, entry.priority)),
         }
     }
 
-    /// Returns how the findings are sent now. `known` finds the receiver's message with a key.
-    pub(crate) fn step<'a>(
+    /// Returns whether the findings post, repeat or reply to a message, and that message's key.
+    pub(crate) fn choose_message<'a>(
         &self,
         subject: &Subject,
         digest: &Digest,
-        known: impl Fn(MessageKey) -> Option<&'a Message>,
-    ) -> Step {
+        find_message: impl Fn(MessageKey) -> Option<&'a Message>,
+    ) -> (Purpose, MessageKey) {
         let repeats = |message: &Message| {
             digest
                 .single()
@@ -322,23 +302,25 @@ impl Situation<'_> {
         if let (SubjectKey::Row(_), Some((key, lead))) = (self.subject, self.lead) {
             let mut incidents = digest.incidents.iter();
             if repeats(lead) {
-                return Step::Repeat(key);
+                return (Purpose::Repeat, key);
             }
-            if !incidents.any(|(incident, priority)| self.wakes(lead, *incident, *priority)) {
-                return Step::Reply(key);
+            if !incidents
+                .any(|(incident, priority)| self.needs_new_message(lead, *incident, *priority))
+            {
+                return (Purpose::Reply, key);
             }
         }
 
         let key = subject.message_key(digest);
-        if known(key).is_some_and(repeats) {
-            Step::Repeat(key)
+        if find_message(key).is_some_and(repeats) {
+            (Purpose::Repeat, key)
         } else {
-            Step::Post(key)
+            (Purpose::Post, key)
         }
     }
 
     /// Returns whether a finding needs a message of its own, because a reply wakes nobody.
-    fn wakes(&self, lead: &Message, incident: AlertId, priority: Priority) -> bool {
+    fn needs_new_message(&self, lead: &Message, incident: AlertId, priority: Priority) -> bool {
         if priority.is_above(lead.digest.priority) || lead.is_old(self.now) {
             return true;
         }

@@ -62,8 +62,12 @@ pub(crate) struct Row {
 /// What a notification does to its message.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Purpose {
+    /// Posts a new message, which wakes people.
     Post,
+    /// Reports that the message's finding has occurred again. The message is edited if the receiver
+    /// supports that, and otherwise sent again.
     Repeat,
+    /// Replies to the message.
     Reply,
     /// Changes the status or the number of alerts that the message shows.
     Update {

@@ -10,11 +10,10 @@
 //! addresses.
 
 use serde::{Deserialize, Serialize};
-use tiercel_alert::{Priority, Text};
+use tiercel_alert::Priority;
 
 use crate::collections::expiring::Expiring;
 use crate::keys::hash_texts;
-use crate::policy::OTHER_RULES;
 use crate::{Policy, StoredAlert, UnixMillis};
 
 /// One sender gets at most half of the limit of a rule.
@@ -65,21 +64,12 @@ pub(crate) enum Pool {
 }
 
 /// An alert above a rate limit, as a summary counts it.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct RateLimited {
-    /// Rule of the summary: `OTHER_RULES` if the sender is above its limit for all rules.
-    pub(crate) summary_rule: Text,
+    /// Whether the sender has exceeded its limit across all rules, which then share one summary.
+    pub(crate) is_sender_wide: bool,
     /// Whether there was a recent notification about the resource.
     pub(crate) is_notified: bool,
-}
-
-impl RateLimited {
-    pub(crate) fn of_rule(rule: &Text, is_notified: bool) -> Self {
-        Self {
-            summary_rule: rule.clone(),
-            is_notified,
-        }
-    }
 }
 
 /// What a notification costs in one bucket.
@@ -176,17 +166,9 @@ impl RateLimits {
         let pay_all =
             |charges: [Charge; 4]| charges.into_iter().map(pay).collect::<Option<Vec<_>>>();
         let Some(paid) = pay_all(charges.limit).or_else(|| pay_all(charges.reserve)) else {
-            // A sender above its limit for all rules gets one summary for all of them.
-            let is_within_sender_limit = pay(charges.all_rules).is_some();
-            let summary_rule = if is_within_sender_limit {
-                alert.rule.clone()
-            } else {
-                OTHER_RULES.into()
-            };
-            let was_recently_notified = pay(charges.recent).is_none();
             return Err(RateLimited {
-                summary_rule,
-                is_notified: was_recently_notified,
+                is_sender_wide: pay(charges.all_rules).is_none(),
+                is_notified: pay(charges.recent).is_none(),
             });
         };
 
@@ -395,7 +377,7 @@ mod tests {
         assert_eq!(
             limited,
             RateLimited {
-                summary_rule: OTHER_RULES.into(),
+                is_sender_wide: true,
                 is_notified: false
             }
         );

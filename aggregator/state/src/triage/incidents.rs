@@ -64,15 +64,29 @@ pub(crate) struct Incidents {
     last_change: u64,
 }
 
-/// The incident that an alert was added to.
+/// An alert that has been added to an incident.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Placement {
+pub(crate) struct TriagedAlert<'a> {
+    pub(crate) id: AlertId,
+    pub(crate) alert: &'a StoredAlert,
     pub(crate) incident: AlertId,
     pub(crate) novelty: Novelty,
     /// Whether the alert has put the incident into the queue.
     pub(crate) is_first_warning: bool,
     /// Whether the alert has opened an acknowledged incident again.
     pub(crate) has_reopened: bool,
+}
+
+impl TriagedAlert<'_> {
+    /// Returns whether the alert went to an overflow incident, where unrelated alerts share a finding.
+    pub(crate) fn is_overflow(&self) -> bool {
+        self.alert.origin.kind == OriginKind::Overflow
+    }
+
+    /// Returns whether the alert only repeats what its incident already shows.
+    pub(crate) fn is_repeat(&self) -> bool {
+        self.novelty == Novelty::Repetition && !self.is_overflow()
+    }
 }
 
 impl Incidents {
@@ -178,13 +192,13 @@ impl Incidents {
 
     /// Adds an alert to the running incident of its origin, or begins a new incident with it.
     /// `window_ms` is the deduplication window.
-    pub(crate) fn add(
+    pub(crate) fn add<'a>(
         &mut self,
         alert_id: AlertId,
-        alert: &StoredAlert,
+        alert: &'a StoredAlert,
         now: UnixMillis,
         window_ms: u64,
-    ) -> Placement {
+    ) -> TriagedAlert<'a> {
         let sender = alert.originator();
 
         // An incident without room for the alert's rule is replaced by a new one. An overflow
@@ -204,7 +218,9 @@ impl Incidents {
         let revision_before = incident.revision;
         let novelty = incident.add(alert_id, alert, &sender, &mut self.shares, now, window_ms);
 
-        let placement = Placement {
+        let triaged = TriagedAlert {
+            id: alert_id,
+            alert,
             incident: id,
             novelty,
             is_first_warning: incident.needs_decision() && !needed_decision,
@@ -213,7 +229,7 @@ impl Incidents {
         if incident.revision != revision_before && incident.is_listed() {
             self.record_change(id);
         }
-        placement
+        triaged
     }
 
     fn begin(
