@@ -362,8 +362,8 @@ fn listen(raw: RawListen, document: &mut Document) -> Listen {
 }
 
 fn address(address: Located<String>, document: &mut Document) -> String {
-    if let Err(message) = check_address(&address.value) {
-        document.error(&address, message);
+    if let Err(error) = check_address(&address.value) {
+        document.error(&address, error.to_string());
     }
     address.value
 }

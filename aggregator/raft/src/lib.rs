@@ -56,7 +56,7 @@ pub use protocol::peer_info::{
 };
 pub use protocol::proposal::{Admitted, ProposalForwarding, ProposeError};
 pub use protocol::snapshot_file::SnapshotFile;
-pub use protocol::types::{Member, NodeId, TypeConfig, check_address};
+pub use protocol::types::{InvalidAddress, Member, NodeId, TypeConfig, check_address};
 pub use quorum::majority;
 pub use recovery::backup::{BackupError, Manifest, verify_backup};
 pub use recovery::{Losses, RestoreError, RestoreOptions, RestoreSummary, recover, restore};

@@ -34,23 +34,48 @@ const QUOTED_BYTES_MAX: usize = 128;
 pub(super) const INVALID_JSON_FIELD: &str = "tiercel.invalid_json";
 
 /// A JSON document, or why it is invalid.
-pub(super) type Document = Result<Value, String>;
+pub(super) type Document = Result<Value, DocumentError>;
+
+/// Why a request body cannot be read.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum ReadError {
+    #[error("the body is compressed with {0}, expected gzip or no compression")]
+    UnsupportedEncoding(String),
+    #[error(transparent)]
+    Body(#[from] BodyError),
+    #[error("failed to decompress the body: {0}")]
+    Decompress(std::io::Error),
+}
+
+/// Why one document in a body is rejected.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum DocumentError {
+    #[error("the request has more than {DOCUMENTS_MAX} alerts; send the rest in further requests")]
+    TooMany,
+    #[error("{error} of: {start}")]
+    Invalid { error: JsonError, start: String },
+}
+
+#[derive(Debug, thiserror::Error)]
+pub(super) enum JsonError {
+    #[error(transparent)]
+    Syntax(#[from] serde_json::Error),
+    #[error(transparent)]
+    Uncorrectable(#[from] Uncorrectable),
+}
 
 /// Reads the body of a request as a text, and decompresses it if necessary.
-pub(super) async fn read(headers: &HeaderMap, body: Body) -> Result<String, String> {
+pub(super) async fn read(headers: &HeaderMap, body: Body) -> Result<String, ReadError> {
     let encoding = headers.get(CONTENT_ENCODING);
     let is_gzip = match encoding.map(|value| value.to_str().unwrap_or("unknown")) {
         None | Some("identity") => false,
         Some("gzip") => true,
         Some(other) => {
-            return Err(format!(
-                "the body is compressed with {other}, expected gzip or no compression"
-            ));
+            return Err(ReadError::UnsupportedEncoding(other.to_owned()));
         }
     };
 
-    let received = read_body(body, BODY_BYTES_MAX).await;
-    let mut bytes = received.map_err(|error| error.to_string())?;
+    let mut bytes = read_body(body, BODY_BYTES_MAX).await?;
     if is_gzip {
         bytes = decompress(&bytes)?;
     }
@@ -59,7 +84,7 @@ pub(super) async fn read(headers: &HeaderMap, body: Body) -> Result<String, Stri
         .unwrap_or_else(|error| String::from_utf8_lossy(error.as_bytes()).into_owned()))
 }
 
-fn decompress(compressed: &[u8]) -> Result<Vec<u8>, String> {
+fn decompress(compressed: &[u8]) -> Result<Vec<u8>, ReadError> {
     // One byte more than the limit is read, to notice a body that exceeds it.
     let read_bytes_max = BODY_BYTES_MAX + 1;
 
@@ -69,11 +94,11 @@ fn decompress(compressed: &[u8]) -> Result<Vec<u8>, String> {
     MultiGzDecoder::new(compressed)
         .take(read_bytes_max as u64)
         .read_to_end(&mut bytes)
-        .map_err(|error| format!("failed to decompress the body: {error}"))?;
+        .map_err(ReadError::Decompress)?;
 
     if bytes.len() > BODY_BYTES_MAX {
         let bytes_max = BODY_BYTES_MAX;
-        return Err(BodyError::TooLarge { bytes_max }.to_string());
+        return Err(BodyError::TooLarge { bytes_max }.into());
     }
     Ok(bytes)
 }
@@ -109,22 +134,23 @@ impl Iterator for Documents<'_> {
 
         if self.count == DOCUMENTS_MAX {
             self.rest = "";
-            return Some(Err(format!(
-                "the request has more than {DOCUMENTS_MAX} alerts; send the rest in further requests"
-            )));
+            return Some(Err(DocumentError::TooMany));
         }
         self.count += 1;
 
         let start = &self.rest[..self.rest.floor_char_boundary(QUOTED_BYTES_MAX)];
         let (document, length) = self.parse_first();
         self.rest = &self.rest[length..];
-        Some(document.map_err(|error| format!("{error} of: {start}")))
+        Some(document.map_err(|error| DocumentError::Invalid {
+            error,
+            start: start.to_owned(),
+        }))
     }
 }
 
 impl Documents<'_> {
     /// Parses the first document of the rest, corrected if necessary. Also returns its length.
-    fn parse_first(&mut self) -> (Document, usize) {
+    fn parse_first(&mut self) -> (Result<Value, JsonError>, usize) {
         // This finds the end of the document without building its values.
         let mut values = Deserializer::from_str(self.rest).into_iter::<IgnoredAny>();
         let syntax_error = values.next().and_then(Result::err);
@@ -135,14 +161,14 @@ impl Documents<'_> {
         let text = &self.rest[..end];
 
         match (lenient_json::correct_within(text, VALUES_MAX), syntax_error) {
-            (Err(error @ Uncorrectable::TooManyValues), _) => (Err(error.to_string()), end),
-            (Err(Uncorrectable::Incomplete), Some(error)) => (Err(error.to_string()), end),
+            (Err(error @ Uncorrectable::TooManyValues), _) => (Err(error.into()), end),
+            (Err(Uncorrectable::Incomplete), Some(error)) => (Err(error.into()), end),
             (Ok(corrected), error) if error.is_some() || !corrected.members.is_empty() => {
-                let document = valid(&corrected).map_err(|error| error.to_string());
+                let document = valid(&corrected).map_err(JsonError::Syntax);
                 (document, corrected.original_len)
             }
             (Ok(_), _) | (Err(Uncorrectable::Incomplete), None) => {
-                let document = serde_json::from_str(text).map_err(|error| error.to_string());
+                let document = serde_json::from_str(text).map_err(JsonError::Syntax);
                 (document, end)
             }
         }
@@ -247,6 +273,7 @@ mod tests {
                     .unwrap()
                     .as_ref()
                     .unwrap_err()
+                    .to_string()
                     .contains("send the rest")
             );
         }
@@ -259,6 +286,7 @@ mod tests {
                 .unwrap()
                 .as_ref()
                 .unwrap_err()
+                .to_string()
                 .contains("send the rest")
         );
     }

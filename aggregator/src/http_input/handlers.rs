@@ -58,7 +58,11 @@ pub(super) async fn alerts(
             }
         }
         // There is no document (`Null`) from which the rejection could name a rule and a host.
-        Err(message) => rejected.push(rejection(RejectionReason::Body, &message, &Value::Null)),
+        Err(error) => rejected.push(rejection(
+            RejectionReason::Body,
+            &error.to_string(),
+            &Value::Null,
+        )),
     }
 
     if alerts.is_empty() && rejected.is_empty() {

@@ -306,7 +306,7 @@ impl Converter {
                 Ok(template) => insert(target, option, &key, template),
                 Err(unsupported) => {
                     let path = format!("{}.{key}", setting.path);
-                    self.leave_out_template(&path, &unsupported, option);
+                    self.leave_out_template(&path, &unsupported.to_string(), option);
                 }
             }
         }
@@ -316,7 +316,9 @@ impl Converter {
     fn set_template(&mut self, option: &str, setting: &Section<'_>, dot: Dot, target: &mut Value) {
         match jinja(&setting.text(), dot) {
             Ok(template) => set(target, option, template.into()),
-            Err(unsupported) => self.leave_out_template(&setting.path, &unsupported, option),
+            Err(unsupported) => {
+                self.leave_out_template(&setting.path, &unsupported.to_string(), option)
+            }
         }
     }
 

@@ -27,8 +27,28 @@ struct Block {
     dot: Dot,
 }
 
-/// The error is the part of the template that cannot be converted.
-type Result<T> = std::result::Result<T, String>;
+/// The part of a template that cannot be converted. It may contain a secret.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum Unsupported {
+    #[error("{{{{")]
+    UnclosedAction,
+    #[error("a block without `end`")]
+    UnclosedBlock,
+    /// A malformed pipeline or string.
+    #[error("{0}")]
+    Syntax(String),
+    /// An action, such as `template` or a `range` over a mapping.
+    #[error("{0}")]
+    Action(String),
+    #[error("{0}")]
+    Function(String),
+    #[error("{0}")]
+    Field(String),
+    #[error("{function} .Priority")]
+    NumericPriority { function: String },
+}
+
+type Result<T> = std::result::Result<T, Unsupported>;
 
 /// Converts a Go template to Jinja. The error is the first part that cannot be converted. `dot` is
 /// what `.` stands for in the template.
@@ -37,7 +57,9 @@ pub(super) fn jinja(template: &str, dot: Dot) -> Result<String> {
     let mut open_blocks = Vec::new();
     let mut rest = template;
     while let Some((mut before, from_action)) = rest.split_once("{{") {
-        let (action, after) = from_action.split_once("}}").ok_or("{{")?;
+        let (action, after) = from_action
+            .split_once("}}")
+            .ok_or(Unsupported::UnclosedAction)?;
 
         // `{{- ` and ` -}}` remove the white space next to the action.
         if action.starts_with("- ") {
@@ -57,7 +79,7 @@ pub(super) fn jinja(template: &str, dot: Dot) -> Result<String> {
     }
 
     if !open_blocks.is_empty() {
-        return Err("a block without `end`".to_owned());
+        return Err(Unsupported::UnclosedBlock);
     }
     Ok(converted + &literal(rest))
 }
@@ -112,7 +134,7 @@ fn convert_action(action: &str, outer_dot: Dot, open_blocks: &mut Vec<Block>) ->
                 ("item", Dot::Item)
             } else {
                 // This may be a mapping. Go would range over its values, but Jinja over its keys.
-                return Err(action.to_owned());
+                return Err(Unsupported::Action(action.to_owned()));
             };
             open_blocks.push(Block {
                 end_tag: "endfor",
@@ -133,7 +155,7 @@ fn expression(pipeline: &str, dot: Dot) -> Result<String> {
             ["index", mapping, key] if result.is_none() => {
                 field(mapping, Some(&unquote(key)?), dot)?
             }
-            ["template", ..] => return Err("template".to_owned()),
+            ["template", ..] => return Err(Unsupported::Action("template".to_owned())),
             [function, operands @ ..] => {
                 let mut arguments = Vec::new();
                 for word in operands {
@@ -142,11 +164,11 @@ fn expression(pipeline: &str, dot: Dot) -> Result<String> {
                 arguments.extend(result);
                 call(function, &arguments)?
             }
-            [] => return Err(pipeline.to_owned()),
+            [] => return Err(Unsupported::Syntax(pipeline.to_owned())),
         };
         result = Some(converted);
     }
-    result.ok_or_else(|| pipeline.to_owned())
+    result.ok_or_else(|| Unsupported::Syntax(pipeline.to_owned()))
 }
 
 /// Splits at `|` and white space outside of quotes and parentheses. Each `|` is a word of its own.
@@ -178,7 +200,7 @@ fn words(text: &str) -> Result<Vec<&str>> {
         is_escaped = next == '\\' && open_quote == Some('"') && !is_escaped;
     }
     if open_parentheses != 0 || open_quote.is_some() {
-        return Err(text.to_owned());
+        return Err(Unsupported::Syntax(text.to_owned()));
     }
 
     words.push(&text[word_start..]);
@@ -195,7 +217,9 @@ fn call(function: &str, arguments: &[String]) -> Result<String> {
         .iter()
         .any(|argument| argument.parse::<u64>().is_ok());
     if has_priority && has_number {
-        return Err(format!("{function} .Priority"));
+        return Err(Unsupported::NumericPriority {
+            function: function.to_owned(),
+        });
     }
 
     let converted = match (function, arguments) {
@@ -218,7 +242,7 @@ fn call(function: &str, arguments: &[String]) -> Result<String> {
         ("ge", [left, right]) => format!("{left} >= {right}"),
         ("lt", [left, right]) => format!("{left} < {right}"),
         ("le", [left, right]) => format!("{left} <= {right}"),
-        _ => return Err(function.to_owned()),
+        _ => return Err(Unsupported::Function(function.to_owned())),
     };
     Ok(format!("({converted})"))
 }
@@ -246,7 +270,7 @@ fn unquote(word: &str) -> Result<String> {
         .and_then(|word| word.strip_suffix('`'))
         .map(str::to_owned);
     raw.or_else(|| serde_json::from_str(word).ok())
-        .ok_or_else(|| word.to_owned())
+        .ok_or_else(|| Unsupported::Syntax(word.to_owned()))
 }
 
 fn quoted(text: &str) -> String {
@@ -261,8 +285,8 @@ fn field(path: &str, key: Option<&str>, dot: Dot) -> Result<String> {
         variable(dot, &names)
     });
     converted.ok_or_else(|| match key {
-        Some(key) => format!("{path}.{key}"),
-        None => path.to_owned(),
+        Some(key) => Unsupported::Field(format!("{path}.{key}")),
+        None => Unsupported::Field(path.to_owned()),
     })
 }
 
@@ -391,20 +415,33 @@ mod tests {
             ("{{ .Status", "{{"),
             ("{{ }}", ""),
         ] {
-            assert_eq!(jinja(go, Dot::Notification).unwrap_err(), expected, "{go}");
+            assert_eq!(
+                jinja(go, Dot::Notification).unwrap_err().to_string(),
+                expected,
+                "{go}"
+            );
         }
 
         // The remaining templates are those of falcosidekick, where the dot is the fields or the
         // event. The priority is a number there but a name in Tiercel, so it cannot be compared
         // with 5.
-        assert_eq!(jinja("{{ . }}", Dot::Fields).unwrap_err(), ".");
-        assert_eq!(jinja("{{ .a | lower }}", Dot::Fields).unwrap_err(), "lower");
+        assert_eq!(jinja("{{ . }}", Dot::Fields).unwrap_err().to_string(), ".");
         assert_eq!(
-            jinja(r#"{{ printf "%s" .a }}"#, Dot::Fields).unwrap_err(),
+            jinja("{{ .a | lower }}", Dot::Fields)
+                .unwrap_err()
+                .to_string(),
+            "lower"
+        );
+        assert_eq!(
+            jinja(r#"{{ printf "%s" .a }}"#, Dot::Fields)
+                .unwrap_err()
+                .to_string(),
             "printf"
         );
         assert_eq!(
-            jinja("{{ if ge .Priority 5 }}!{{ end }}", Dot::Event).unwrap_err(),
+            jinja("{{ if ge .Priority 5 }}!{{ end }}", Dot::Event)
+                .unwrap_err()
+                .to_string(),
             "ge .Priority"
         );
     }

@@ -66,10 +66,25 @@ const UNSUPPORTED: &str = "Company Computer CreationUtcTime Description Destinat
     FileVersion IntegrityLevel LogonGuid OriginalFileName ParentUser Product Protocol QueryResults QueryStatus \
     SourceHostname SourceIp SourceIsIpv6 SourcePort SourcePortName TerminalSessionId UtcTime answer md5 sha1";
 
+/// A `logsource` that the agent has no events for. It displays as the name under which the load
+/// report counts the skipped rule.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum UnsupportedSource {
+    /// A Linux service or category, such as `auditd`.
+    #[error("{0}")]
+    Linux(String),
+    #[error("text logs")]
+    TextLogs,
+    /// A product other than Linux.
+    #[error("{0}")]
+    Product(String),
+    #[error("no product")]
+    NoProduct,
+}
+
 impl Category {
-    /// Returns the category of a `logsource`. For an unsupported source, the error is the name
-    /// under which the load report counts the skipped rule.
-    pub(crate) fn of(logsource: &Node) -> Result<Self, String> {
+    /// Returns the category of a `logsource`.
+    pub(crate) fn of(logsource: &Node) -> Result<Self, UnsupportedSource> {
         match ["product", "category", "service"]
             .map(|key| logsource.get(key).and_then(Node::scalar))
         {
@@ -79,10 +94,12 @@ impl Category {
             [Some("linux"), Some("dns_query"), None] | [None, Some("dns"), None] => {
                 Ok(Self::DnsQuery)
             }
-            [Some("linux"), category, service] => {
-                Err(service.or(category).unwrap_or("text logs").to_owned())
+            [Some("linux"), _, Some(name)] | [Some("linux"), Some(name), None] => {
+                Err(UnsupportedSource::Linux(name.to_owned()))
             }
-            [product, ..] => Err(product.unwrap_or("no product").to_owned()),
+            [Some("linux"), None, None] => Err(UnsupportedSource::TextLogs),
+            [Some(product), ..] => Err(UnsupportedSource::Product(product.to_owned())),
+            [None, ..] => Err(UnsupportedSource::NoProduct),
         }
     }
 

@@ -87,11 +87,16 @@ pub enum Priority {
     Debug = 7,
 }
 
-impl TryFrom<u8> for Priority {
-    type Error = String;
+/// A number that is not a [`Priority`].
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("priority {0} is not 0 to 7")]
+pub struct PriorityOutOfRange(u8);
 
-    fn try_from(number: u8) -> Result<Self, String> {
-        Self::from_number(number).ok_or_else(|| format!("priority {number} is not 0 to 7"))
+impl TryFrom<u8> for Priority {
+    type Error = PriorityOutOfRange;
+
+    fn try_from(number: u8) -> Result<Self, PriorityOutOfRange> {
+        Self::from_number(number).ok_or(PriorityOutOfRange(number))
     }
 }
 

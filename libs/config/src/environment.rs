@@ -1,6 +1,6 @@
 //! Environment variables that override values of the configuration file.
 
-use crate::yaml::{self, Node, NodeValue};
+use crate::yaml::{self, Node, NodeValue, SyntaxError};
 
 /// Returns the variables of this process. Those that are not UTF-8 are left out: they belong to
 /// other programs.
@@ -10,12 +10,12 @@ pub fn environment() -> impl Iterator<Item = (String, String)> {
 }
 
 /// The value of a variable. Lists and mappings are written in YAML's flow style.
-pub(crate) fn parse(text: &str) -> Result<Node, String> {
+pub(crate) fn parse(text: &str) -> Result<Node, SyntaxError> {
     if !text.starts_with(['[', '{']) {
         return Ok(Node::unplaced(NodeValue::Scalar(text.to_owned())));
     }
 
-    let documents = yaml::parse(text).map_err(|error| error.reason().to_owned())?;
+    let documents = yaml::parse(text)?;
     Ok(documents
         .into_iter()
         .next()

@@ -96,7 +96,7 @@ pub use error::{ConfigErrors, ConfigWarning};
 pub use key_hashes::KeyHashes;
 pub use reader::Located;
 pub use redaction::Redaction;
-pub use units::{ByteSize, TimeSpan};
+pub use units::{ByteSize, ParseUnitError, TimeSpan};
 
 /// Returns the known name that is most like `name`, if one is similar.
 pub fn closest<'a>(name: &str, known: &[&'a str]) -> Option<&'a str> {

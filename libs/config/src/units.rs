@@ -18,23 +18,32 @@ pub struct TimeSpan(pub Duration);
 #[schemars(extend("type" = ["string", "integer"]))]
 pub struct ByteSize(pub u64);
 
+/// Text that is not a valid [`TimeSpan`] or [`ByteSize`].
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum ParseUnitError {
+    #[error("expected a duration such as 250ms, 5m or 30d, found `{0}`")]
+    Duration(String),
+    #[error("expected a size such as 512MiB, 1GiB or a number of bytes, found `{0}`")]
+    Size(String),
+}
+
 /// The units of sizes. Each unit is 1024 times the one before it.
 const UNITS: [&str; 5] = ["B", "KiB", "MiB", "GiB", "TiB"];
 
 impl TryFrom<String> for TimeSpan {
-    type Error = String;
+    type Error = ParseUnitError;
 
-    fn try_from(text: String) -> Result<Self, String> {
+    fn try_from(text: String) -> Result<Self, Self::Error> {
         humantime::parse_duration(&text)
             .map(Self)
-            .map_err(|_| format!("expected a duration such as 250ms, 5m or 30d, found `{text}`"))
+            .map_err(|_| ParseUnitError::Duration(text))
     }
 }
 
 impl TryFrom<String> for ByteSize {
-    type Error = String;
+    type Error = ParseUnitError;
 
-    fn try_from(text: String) -> Result<Self, String> {
+    fn try_from(text: String) -> Result<Self, Self::Error> {
         let digits = text
             .find(|character: char| !character.is_ascii_digit())
             .unwrap_or(text.len());
@@ -53,9 +62,7 @@ impl TryFrom<String> for ByteSize {
             .ok()
             .zip(factor)
             .and_then(|(number, factor)| number.checked_mul(factor));
-        size.map(Self).ok_or_else(|| {
-            format!("expected a size such as 512MiB, 1GiB or a number of bytes, found `{text}`")
-        })
+        size.map(Self).ok_or(ParseUnitError::Size(text))
     }
 }
 

@@ -104,7 +104,7 @@ pub(super) fn record(arguments: &Arguments) -> anyhow::Result<bool> {
     Ok(true)
 }
 
-fn parse_size(text: &str) -> Result<ByteSize, String> {
+fn parse_size(text: &str) -> Result<ByteSize, tiercel_config::ParseUnitError> {
     text.to_owned().try_into()
 }
 

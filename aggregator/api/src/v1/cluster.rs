@@ -110,8 +110,12 @@ fn unreadable_keys(error: &anyhow::Error) -> ApiError {
 
 fn check_addresses(raft: &str, ingest: &str) -> Result<(), ApiError> {
     for (key, address) in [("raft", raft), ("ingest", ingest)] {
-        tiercel_raft::check_address(address).map_err(|fault| {
-            ApiError::parameter(key, fault, "use the address at which other nodes reach it")
+        tiercel_raft::check_address(address).map_err(|error| {
+            ApiError::parameter(
+                key,
+                error.to_string(),
+                "use the address at which other nodes reach it",
+            )
         })?;
     }
     Ok(())

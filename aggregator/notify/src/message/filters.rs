@@ -215,7 +215,9 @@ fn texts(fields: &Fields) -> Value {
 
 /// `time | after("1h")`: adds a duration to a time.
 fn after(time: &str, duration: &str) -> Result<String, Error> {
-    let tiercel_config::TimeSpan(duration) = duration.to_owned().try_into().map_err(invalid)?;
+    let tiercel_config::TimeSpan(duration) =
+        tiercel_config::TimeSpan::try_from(duration.to_owned())
+            .map_err(|error| invalid(error.to_string()))?;
     let milliseconds = u64::try_from(parse(time)?.as_millisecond()).unwrap_or_default();
     Ok(rfc3339(
         UnixMillis(0)

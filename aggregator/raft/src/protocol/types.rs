@@ -47,15 +47,24 @@ impl Member {
     }
 }
 
+/// An address that is not `host:port`.
+#[derive(Debug, thiserror::Error)]
+#[error("expected host:port, found `{address}`")]
+pub struct InvalidAddress {
+    address: String,
+}
+
 /// Returns an error unless the text is `host:port`.
-pub fn check_address(text: &str) -> Result<(), String> {
+pub fn check_address(text: &str) -> Result<(), InvalidAddress> {
     let is_address = text.rsplit_once(':').is_some_and(|(host, port)| {
         !host.is_empty() && !host.contains(char::is_whitespace) && port.parse::<u16>().is_ok()
     });
     if is_address {
         Ok(())
     } else {
-        Err(format!("expected host:port, found `{text}`"))
+        Err(InvalidAddress {
+            address: text.to_owned(),
+        })
     }
 }
 

@@ -122,7 +122,7 @@ pub(crate) fn number_of(node: &Node) -> Result<u64, ItemError> {
 pub(crate) fn duration_of(node: &Node) -> Result<Duration, ItemError> {
     TimeSpan::try_from(text_of(node)?.to_owned())
         .map(|span| span.0)
-        .map_err(|error| ItemError::structure(node, error))
+        .map_err(|error| ItemError::structure(node, error.to_string()))
 }
 
 /// Returns warnings about unknown keys.

@@ -123,9 +123,10 @@ impl MergedItems {
         // that the agent does not have is counted and skipped, which is no error.
         let category = match Category::of(required(document, "logsource")?) {
             Ok(category) => category,
-            Err(unsupported_source) => {
-                self.skip_sigma(&unsupported_source);
-                return Ok(Referred::Skipped(unsupported_source));
+            Err(unsupported) => {
+                let source = unsupported.to_string();
+                self.skip_sigma(&source);
+                return Ok(Referred::Skipped(source));
             }
         };
         let condition = sigma::translate(

@@ -119,9 +119,9 @@ impl Document {
                 environment::replace(&mut self.root, path, value);
                 self.variables.push((path.join("."), variable));
             }
-            Err(message) => self.errors.push(ConfigError {
+            Err(error) => self.errors.push(ConfigError {
                 place: Place::Variable(variable),
-                message,
+                message: error.reason().to_owned(),
                 help: None,
             }),
         }
