@@ -7,7 +7,7 @@ use std::time::Duration;
 use anyhow::Context as _;
 use tiercel_aggregator_config::Config;
 use tiercel_api::AgentCa;
-use tiercel_certs::{CERTIFICATE_DAYS, Ca, KeyPairFiles, Names, Validity, renew_files};
+use tiercel_certs::{CERTIFICATE_DAYS, Ca, CertsError, KeyPairFiles, Names, Validity, renew_files};
 use tiercel_health::State;
 use tiercel_raft::Cluster;
 use tiercel_tls::{Credentials, HandshakeError, HttpsFiles, Reloading, verify_issued};
@@ -22,7 +22,7 @@ const RENEW_BEFORE: Duration = Duration::from_hours(60 * 24);
 /// Renews the certificate of this node with the key in `tls.ca_key_file`.
 #[derive(Debug)]
 pub(crate) struct OwnRenewal {
-    ca: Reloading<Ca>,
+    ca: Reloading<Ca, CertsError>,
     files: KeyPairFiles,
 }
 
@@ -36,9 +36,7 @@ impl OwnRenewal {
         let paths = vec![ca.certificate.clone(), ca.key.clone()];
 
         Some(Self {
-            ca: Reloading::new(paths, move || {
-                Ca::read(&ca).map_err(|error| error.to_string())
-            }),
+            ca: Reloading::new(paths, move || Ca::read(&ca)),
             files: KeyPairFiles {
                 certificate: config.tls.certificate.clone(),
                 key: config.tls.key.clone(),
@@ -48,7 +46,7 @@ impl OwnRenewal {
 
     /// Returns why the key of the CA cannot be used.
     pub(crate) fn error(&self) -> Option<String> {
-        self.ca.error()
+        self.ca.error().map(|error| error.to_string())
     }
 
     /// Renews the certificate of this node if it expires soon, or if it was issued by another CA
@@ -57,7 +55,7 @@ impl OwnRenewal {
         if let Some(error) = self.error() {
             anyhow::bail!("failed to load `tls.ca_key_file`: {error}");
         }
-        let ca = self.ca.get().map_err(anyhow::Error::msg)?;
+        let ca = self.ca.get()?;
 
         let wall_time = cluster.wall_time().into();
         let current = std::fs::read_to_string(&self.files.certificate).unwrap_or_default();

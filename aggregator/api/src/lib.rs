@@ -48,7 +48,7 @@ use server::assets::add_security_headers;
 
 pub use auth::{Authenticator, FirstUser, Token, TokenError, add_first_user, preload_agent_token};
 pub use error::ApiError;
-pub use node::agent_ca::{AgentCa, IssueError, IssueTimes};
+pub use node::agent_ca::{AgentCa, AgentCaError, IssueError, IssueTimes};
 pub use node::agents::AskAgents;
 pub use node::cluster::{ClusterView, ReplicatedCounters, StoreAlerts};
 pub use node::cluster_keys::ClusterKeys;

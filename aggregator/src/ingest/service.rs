@@ -145,7 +145,9 @@ impl Ingest for Service {
                 IssueError::Request(_) => Status::invalid_argument(error.to_string()),
                 IssueError::Unusable(_) => Status::unavailable(error.to_string()),
             })?;
-        let ca = ca.trusted_ca().map_err(Status::unavailable)?;
+        let ca = ca
+            .trusted_ca()
+            .map_err(|error| Status::unavailable(error.to_string()))?;
 
         info!(agent, "renewed certificate");
         Ok(Response::new(v1::RenewCertificateResponse {

@@ -13,16 +13,16 @@ use rustls::{
 };
 use rustls_pki_types::{CertificateDer, UnixTime};
 
-use super::files::{CaVerifiers, read_key_pair};
+use super::files::{CaVerifiers, TlsFileError, read_key_pair};
 use super::reloading::Reloading;
 
 /// The certificates of an HTTPS server. Each handshake uses the files as they are then, so that a
 /// renewal needs no restart. Handshakes fail until the files have been valid once.
 #[derive(Debug)]
 pub struct HttpsFiles {
-    key_pair: Reloading<CertifiedKey>,
+    key_pair: Reloading<CertifiedKey, TlsFileError>,
     /// `None` if clients need no certificate.
-    client_ca: Option<Reloading<CaVerifiers>>,
+    client_ca: Option<Reloading<CaVerifiers, TlsFileError>>,
 }
 
 impl HttpsFiles {
@@ -32,14 +32,12 @@ impl HttpsFiles {
         let certificate = certificate.to_owned();
         let key = key.to_owned();
         let key_pair = Reloading::new(vec![certificate.clone(), key.clone()], move || {
-            read_key_pair(&certificate, &key).map_err(|error| error.to_string())
+            read_key_pair(&certificate, &key)
         });
 
-        let client_ca = client_ca.map(Path::to_owned).map(|path| {
-            Reloading::new(vec![path.clone()], move || {
-                CaVerifiers::load(&path).map_err(|error| error.to_string())
-            })
-        });
+        let client_ca = client_ca
+            .map(Path::to_owned)
+            .map(|path| Reloading::new(vec![path.clone()], move || CaVerifiers::load(&path)));
         Self {
             key_pair,
             client_ca,
@@ -49,7 +47,8 @@ impl HttpsFiles {
     /// Returns why a file cannot be used.
     pub fn error(&self) -> Option<String> {
         let of_client_ca = self.client_ca.as_ref().and_then(Reloading::error);
-        of_client_ca.or_else(|| self.key_pair.error())
+        let error = of_client_ca.or_else(|| self.key_pair.error())?;
+        Some(error.to_string())
     }
 
     pub fn into_config(self) -> ServerConfig {
@@ -72,7 +71,8 @@ impl HttpsFiles {
     fn clients(&self) -> Result<Arc<dyn ClientCertVerifier>, TlsError> {
         let ca = self.client_ca.as_ref();
         let ca = ca.ok_or(TlsError::NoCertificatesPresented)?.get();
-        Ok(ca.map_err(TlsError::General)?.clients.clone())
+        let ca = ca.map_err(|error| TlsError::General(error.to_string()))?;
+        Ok(ca.clients.clone())
     }
 }
 

@@ -28,34 +28,35 @@ impl FileStamp {
     }
 }
 
-type Load<T> = Box<dyn Fn() -> Result<T, String> + Send + Sync>;
+type Load<T, E> = Box<dyn Fn() -> Result<T, E> + Send + Sync>;
 
 /// A value that follows its files. While they are missing or invalid, the last valid value stays in
 /// use.
-pub struct Reloading<T> {
+pub struct Reloading<T, E> {
     paths: Vec<PathBuf>,
-    load: Load<T>,
-    loaded: Mutex<Loaded<T>>,
+    load: Load<T, E>,
+    loaded: Mutex<Loaded<T, E>>,
 }
 
-struct Loaded<T> {
-    stamps: Vec<Option<FileStamp>>,
+struct Loaded<T, E> {
+    /// `None` until the first load.
+    stamps: Option<Vec<Option<FileStamp>>>,
     value: Option<Arc<T>>,
-    error: Option<String>,
+    error: Option<Arc<E>>,
 }
 
-impl<T> Reloading<T> {
+impl<T, E: std::error::Error> Reloading<T, E> {
     /// Creates a value that `load` reads from the files at `paths`. `load` is first called when the
     /// value is needed, and again after one of the files has changed.
     pub fn new(
         paths: Vec<PathBuf>,
-        load: impl Fn() -> Result<T, String> + Send + Sync + 'static,
+        load: impl Fn() -> Result<T, E> + Send + Sync + 'static,
     ) -> Self {
         Self {
             paths,
             load: Box::new(load),
             loaded: Mutex::new(Loaded {
-                stamps: Vec::new(),
+                stamps: None,
                 value: None,
                 error: None,
             }),
@@ -63,34 +64,40 @@ impl<T> Reloading<T> {
     }
 
     /// Returns the last valid value, or the error if there has never been one.
-    pub fn get(&self) -> Result<Arc<T>, String> {
+    pub fn get(&self) -> Result<Arc<T>, Arc<E>> {
         self.read(|loaded| {
             let value = loaded.value.clone();
-            value.ok_or_else(|| loaded.error.clone().unwrap_or_default())
+            value.ok_or_else(|| {
+                loaded
+                    .error
+                    .clone()
+                    .expect("a load yields a value or an error")
+            })
         })
     }
 
     /// Returns why the files cannot be used as they are now.
-    pub fn error(&self) -> Option<String> {
+    pub fn error(&self) -> Option<Arc<E>> {
         self.read(|loaded| loaded.error.clone())
     }
 
-    fn read<R>(&self, read: impl FnOnce(&Loaded<T>) -> R) -> R {
+    fn read<R>(&self, read: impl FnOnce(&Loaded<T, E>) -> R) -> R {
         let mut loaded = self.loaded.lock();
 
         // The stamps come before the content, so that the next call notices a file that changes
         // while it is being read.
         let stamps: Vec<_> = self.paths.iter().map(|path| FileStamp::of(path)).collect();
-        if stamps != loaded.stamps {
+        if loaded.stamps.as_ref() != Some(&stamps) {
             let was_loaded = loaded.value.is_some();
-            loaded.stamps = stamps;
+            loaded.stamps = Some(stamps);
             loaded.error = (self.load)()
                 .map(|value| loaded.value = Some(Arc::new(value)))
-                .err();
+                .err()
+                .map(Arc::new);
 
             if let Some(error) = loaded.error.as_ref().filter(|_| was_loaded) {
                 tracing::warn!(
-                    error,
+                    %error,
                     "failed to reload changed files, keeping the previous ones"
                 );
             }
@@ -99,7 +106,7 @@ impl<T> Reloading<T> {
     }
 }
 
-impl<T> std::fmt::Debug for Reloading<T> {
+impl<T, E> std::fmt::Debug for Reloading<T, E> {
     fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         formatter
             .debug_tuple("Reloading")

@@ -1,6 +1,7 @@
 //! Issues certificates to agents: when a host joins, and again before they expire.
 
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use tiercel_aggregator_config::AgentCaSettings;
@@ -10,7 +11,7 @@ use tiercel_certs::{
 };
 use tiercel_health::State;
 use tiercel_state::UnixMillis;
-use tiercel_tls::{Reloading, Role, verify_issued};
+use tiercel_tls::{HandshakeError, Reloading, Role, verify_issued};
 
 use super::kubernetes::Kubernetes;
 
@@ -21,7 +22,7 @@ const CERTIFICATE_DAYS: u32 = 7;
 /// The CA in `agent_ca`. It follows changes of its files.
 #[derive(Debug)]
 pub struct AgentCa {
-    ca: Reloading<Ca>,
+    ca: Reloading<Ca, AgentCaError>,
     files: KeyPairFiles,
     /// CA certificates that agents verify aggregators with. They can change while the node runs.
     ca_file: PathBuf,
@@ -36,7 +37,31 @@ pub enum IssueError {
     #[error(transparent)]
     Request(#[from] CertsError),
     #[error("this member cannot use `agent_ca`: {0}")]
-    Unusable(String),
+    Unusable(Arc<AgentCaError>),
+}
+
+/// Why the agent CA is unusable.
+#[derive(Debug, thiserror::Error)]
+pub enum AgentCaError {
+    /// A file cannot be read, or the CA cannot sign.
+    #[error(transparent)]
+    Certs(#[from] CertsError),
+    #[error(
+        "trust domain of {} is {found}, but that of this node is {expected}",
+        certificate.display()
+    )]
+    TrustDomain {
+        certificate: PathBuf,
+        found: String,
+        expected: String,
+    },
+    /// The members would reject the certificates that the CA issues.
+    #[error("the CA in {} rejects what {} issues: {error}", ca_file.display(), certificate.display())]
+    Untrusted {
+        ca_file: PathBuf,
+        certificate: PathBuf,
+        error: Box<HandshakeError>,
+    },
 }
 
 /// The times that decide the validity of a certificate.
@@ -111,14 +136,13 @@ impl AgentCa {
         signing_request: &str,
         times: IssueTimes,
     ) -> Result<String, IssueError> {
-        let ca = self.ca.get().map_err(IssueError::Unusable)?;
-        self.verify(&ca).map_err(IssueError::Unusable)?;
+        let ca = self.verified_ca().map_err(IssueError::Unusable)?;
         Ok(ca.sign(&request(agent, times.validity()), signing_request)?)
     }
 
     /// Returns the state of the component `agent_ca`, and its reason.
     pub fn health(&self) -> (State, String) {
-        if let Err(error) = self.ca.get().and_then(|ca| self.verify(&ca)) {
+        if let Err(error) = self.verified_ca() {
             let reason = format!("no agent can join or renew its certificate here: {error}");
             return (State::Failed, reason);
         }
@@ -142,25 +166,28 @@ impl AgentCa {
         (State::Ok, String::new())
     }
 
+    fn verified_ca(&self) -> Result<Arc<Ca>, Arc<AgentCaError>> {
+        let ca = self.ca.get()?;
+        self.verify(&ca)?;
+        Ok(ca)
+    }
+
     /// Issues a sample certificate, and checks it as the members would.
-    fn verify(&self, ca: &Ca) -> Result<(), String> {
+    fn verify(&self, ca: &Ca) -> Result<(), AgentCaError> {
         let validity = Validity::days(SystemTime::now(), 1);
         let sample = SigningRequest::create()
-            .and_then(|signing| ca.sign(&request("sample", validity), &signing.request_pem))
-            .map_err(|error| error.to_string())?;
+            .and_then(|signing| ca.sign(&request("sample", validity), &signing.request_pem))?;
 
-        verify_issued(&sample, &self.trusted_ca()?).map_err(|error| {
-            format!(
-                "the CA in {} rejects what {} issues: {error}",
-                self.ca_file.display(),
-                self.files.certificate.display()
-            )
+        verify_issued(&sample, &self.trusted_ca()?).map_err(|error| AgentCaError::Untrusted {
+            ca_file: self.ca_file.clone(),
+            certificate: self.files.certificate.clone(),
+            error: Box::new(error),
         })
     }
 
     /// Returns the CA certificates that the members trust, in PEM.
-    pub fn trusted_ca(&self) -> Result<String, String> {
-        ca_certificates(&self.ca_file).map_err(|error| error.to_string())
+    pub fn trusted_ca(&self) -> Result<String, CertsError> {
+        ca_certificates(&self.ca_file)
     }
 
     /// Returns the join token for a secret. The token also lets a new host verify the aggregators.
@@ -169,14 +196,15 @@ impl AgentCa {
     }
 }
 
-fn read(files: &KeyPairFiles, trust_domain: &str) -> Result<Ca, String> {
-    let ca = Ca::read(files).map_err(|error| error.to_string())?;
+fn read(files: &KeyPairFiles, trust_domain: &str) -> Result<Ca, AgentCaError> {
+    let ca = Ca::read(files)?;
     let found = ca.trust_domain();
     if found != trust_domain {
-        let path = files.certificate.display();
-        return Err(format!(
-            "trust domain of {path} is {found}, but that of this node is {trust_domain}"
-        ));
+        return Err(AgentCaError::TrustDomain {
+            certificate: files.certificate.clone(),
+            found: found.to_owned(),
+            expected: trust_domain.to_owned(),
+        });
     }
     Ok(ca)
 }

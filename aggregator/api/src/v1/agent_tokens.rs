@@ -135,7 +135,7 @@ pub(crate) async fn join(
                 hint: "the `join` command of the agent sends a valid request".to_owned(),
             },
             IssueError::Unusable(error) => {
-                tracing::error!(error, "failed to issue a certificate to an agent");
+                tracing::error!(%error, "failed to issue a certificate to an agent");
                 ApiError::Unavailable {
                     message:
                         "this member cannot use `agent_ca`; `tiercelctl cluster doctor` shows why"
