@@ -9,7 +9,7 @@ use bytes::Bytes;
 use tiercel_health::{LOSS_SHOWN, State};
 use tiercel_history::{Check, History, HistoryError, Members, Repair, Replica};
 use tiercel_proto::error::Chain;
-use tiercel_raft::Cluster;
+use tiercel_raft::{Cluster, PeerRequestError};
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
@@ -42,6 +42,8 @@ const PROGRESS_TIMEOUT: Duration = Duration::from_mins(5);
 pub struct Peers(pub Cluster);
 
 impl Members for Peers {
+    type Error = PeerRequestError;
+
     /// Returns the other members in the order in which to ask them. The leader is last, because it
     /// is the busiest.
     fn others(&self) -> Vec<u64> {
@@ -56,7 +58,7 @@ impl Members for Peers {
         others
     }
 
-    async fn ask(&self, node: u64, request: Bytes) -> Result<Bytes, String> {
+    async fn ask(&self, node: u64, request: Bytes) -> Result<Bytes, Self::Error> {
         self.0.read_history(node, request).await
     }
 

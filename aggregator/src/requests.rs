@@ -142,6 +142,7 @@ impl AgentRequests {
             .ask_agents(node, wanted, timeout + MEMBER_GRACE)
             .await;
         let decoded = answer
+            .map_err(|error| error.to_string())
             .and_then(|bytes| v1::AgentResponses::decode(bytes).map_err(|error| error.to_string()));
         decoded.unwrap_or_else(|error| {
             tracing::warn!(node, error, "failed to ask the agents of another member");

@@ -3,6 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use tiercel_disk::DiskError;
+use tiercel_proto::error::Chain;
 
 /// A failed operation on the history.
 #[derive(Debug, thiserror::Error)]
@@ -48,4 +49,18 @@ impl HistoryError {
             source: source.into(),
         }
     }
+}
+
+/// Why the history cannot answer another member's request. The message is sent to that member, so
+/// it includes the causes.
+#[derive(Debug, thiserror::Error)]
+pub enum RespondError {
+    #[error("failed to decode request: {0}")]
+    Decode(postcard::Error),
+    #[error("it does not store this content")]
+    UnknownContent,
+    #[error("{}", Chain(.0))]
+    Read(HistoryError),
+    #[error(transparent)]
+    Encode(postcard::Error),
 }

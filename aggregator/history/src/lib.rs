@@ -52,7 +52,7 @@ pub use backend::counts::FacetQuery;
 pub use backend::tallies::{FindingCounts, IncidentCounts, Occurrences, RuleCounts, Variant};
 pub use block::columns::{IncidentState, IncidentStates};
 pub use clickhouse::{ClickHouse, ClickHouseOptions};
-pub use error::HistoryError;
+pub use error::{HistoryError, RespondError};
 pub use filter::{Filter, ProcessFilter};
 pub use query::{Page, Query};
 pub use record::{Cursor, HistoryAlert, ParseCursorError, Position};
@@ -295,7 +295,7 @@ impl History {
 
     /// Responds to the [`Replica`] of another member. Reads from disk, so call it where blocking is
     /// permitted.
-    pub fn respond(&self, request: &[u8]) -> Result<Bytes, String> {
+    pub fn respond(&self, request: &[u8]) -> Result<Bytes, RespondError> {
         replica::respond(&[&self.store, &self.activity], request)
     }
 

@@ -18,7 +18,7 @@ use tiercel_state::{ArchiveAlert, ArchiveCursor};
 use crate::block::Block;
 use crate::record::{HistoryAlert, Span};
 use crate::store::{Content, Store};
-use crate::{Backend as _, Filter, HistoryError};
+use crate::{Backend as _, Filter, HistoryError, RespondError};
 
 /// Limit for a response with more than one block.
 const RESPONSE_BYTES: u64 = 4 << 20;
@@ -34,12 +34,19 @@ const WRITER_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The other members of the cluster.
 pub trait Members: Send + Sync {
+    /// Why a request to a member failed.
+    type Error: std::fmt::Display + Send;
+
     /// Returns the node IDs of the other members.
     fn others(&self) -> Vec<u64>;
 
     /// Sends a request to a member. Returns the result of its
     /// [`History::respond`](crate::History::respond), or why it has not responded.
-    fn ask(&self, node: u64, request: Bytes) -> impl Future<Output = Result<Bytes, String>> + Send;
+    fn ask(
+        &self,
+        node: u64,
+        request: Bytes,
+    ) -> impl Future<Output = Result<Bytes, Self::Error>> + Send;
 
     /// Runs work that waits for the disk.
     fn blocking<T: Send + 'static>(
@@ -352,6 +359,7 @@ impl<M: Members> Replica<M> {
             postcard::to_stdvec(&(self.store.content, request)).expect("numbers can be encoded");
         let response = self.members.ask(node, request.into()).await;
         let decoded = response
+            .map_err(|error| error.to_string())
             .and_then(|bytes| postcard::from_bytes(&bytes).map_err(|error| error.to_string()));
         decoded.map_err(|error| format!("failed to ask node {node}: {error}"))
     }
@@ -536,11 +544,11 @@ fn digest(blocks: &[&Block], span: Span) -> Result<Option<Digest>, HistoryError>
 }
 
 /// Responds to the request of another member.
-pub(crate) fn respond(stores: &[&Store], request: &[u8]) -> Result<Bytes, String> {
-    let (content, request): (Content, Request) = postcard::from_bytes(request)
-        .map_err(|error| format!("failed to decode request: {error}"))?;
+pub(crate) fn respond(stores: &[&Store], request: &[u8]) -> Result<Bytes, RespondError> {
+    let (content, request): (Content, Request) =
+        postcard::from_bytes(request).map_err(RespondError::Decode)?;
     let store = stores.iter().find(|store| store.content == content);
-    let store = store.ok_or("it does not store this content")?;
+    let store = store.ok_or(RespondError::UnknownContent)?;
 
     let mut blocks = store.blocks();
     let head = blocks
@@ -589,9 +597,9 @@ fn read_blocks(
     Ok(is_applied.then(|| found.into_values().collect()))
 }
 
-fn encode_response(result: Result<impl Serialize, HistoryError>) -> Result<Bytes, String> {
-    let response = result.map_err(|error| tiercel_proto::error::Chain(&error).to_string())?;
+fn encode_response(result: Result<impl Serialize, HistoryError>) -> Result<Bytes, RespondError> {
+    let response = result.map_err(RespondError::Read)?;
     postcard::to_stdvec(&response)
         .map(Bytes::from)
-        .map_err(|error| error.to_string())
+        .map_err(RespondError::Encode)
 }

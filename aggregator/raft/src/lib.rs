@@ -60,7 +60,7 @@ pub use protocol::types::{InvalidAddress, Member, NodeId, TypeConfig, check_addr
 pub use quorum::majority;
 pub use recovery::backup::{BackupError, Manifest, verify_backup};
 pub use recovery::{Losses, RestoreError, RestoreOptions, RestoreSummary, recover, restore};
-pub use service::{PassToAgents, ReadHistory, ReadSecret};
+pub use service::{PassToAgents, PeerRequestError, ReadHistory, ReadSecret};
 pub use start_error::StartError;
 pub use state_machine::snapshot::SnapshotError;
 pub use transport::probe::PeerStatus;

@@ -1,5 +1,6 @@
 //! gRPC service for the other members.
 
+use std::error::Error;
 use std::io;
 use std::net::TcpListener;
 use std::sync::Arc;
@@ -45,7 +46,8 @@ const LIMITS: Limits = Limits {
 };
 
 /// The function with which a member responds to [`Cluster::read_history`]. It may block.
-pub type ReadHistory = Arc<dyn Fn(&[u8]) -> Result<Bytes, String> + Send + Sync>;
+pub type ReadHistory =
+    Arc<dyn Fn(&[u8]) -> Result<Bytes, Box<dyn Error + Send + Sync>> + Send + Sync>;
 
 /// The function with which a member responds to [`Cluster::read_secret`]. It may block.
 pub type ReadSecret = Arc<dyn Fn(&str) -> Option<String> + Send + Sync>;
@@ -57,13 +59,32 @@ pub trait PassToAgents: Send + Sync + 'static {
     fn pass(&self, request: Bytes) -> BoxFuture<'_, Result<Bytes, String>>;
 }
 
+/// Why a request to another member's history or agents failed.
+#[derive(Debug, thiserror::Error)]
+pub enum PeerRequestError {
+    #[error("it is no member")]
+    NotMember,
+    #[error("it was not probed yet")]
+    NotProbed,
+    /// The request or the last probe did not get through.
+    #[error(transparent)]
+    Transport(#[from] WireError),
+    /// The member responded with this error message.
+    #[error("{0}")]
+    Remote(String),
+}
+
 impl Cluster {
     /// Sends a request to the history of another member. Fails at once if the member has not
     /// responded to the last probe.
-    pub async fn read_history(&self, node: NodeId, request: Bytes) -> Result<Bytes, String> {
+    pub async fn read_history(
+        &self,
+        node: NodeId,
+        request: Bytes,
+    ) -> Result<Bytes, PeerRequestError> {
         let member = self.responding_member(node)?;
         let answer = self.inner.peers.read_history(node, &member, request).await;
-        answer.map_err(|error| error.to_string())?
+        answer?.map_err(PeerRequestError::Remote)
     }
 
     /// Sends a request to the agents of another member; see [`PassToAgents::pass`].
@@ -72,11 +93,11 @@ impl Cluster {
         node: NodeId,
         request: Bytes,
         timeout: Duration,
-    ) -> Result<Bytes, String> {
+    ) -> Result<Bytes, PeerRequestError> {
         let member = self.member_with_id(node)?;
         let peers = &self.inner.peers;
         let answer = peers.ask_agents(node, &member, request, timeout).await;
-        answer.map_err(|error| error.to_string())?
+        answer?.map_err(PeerRequestError::Remote)
     }
 
     /// Asks another member for the secret of a receiver. Returns `None` if that member does not
@@ -90,20 +111,20 @@ impl Cluster {
             .ok()?
     }
 
-    fn responding_member(&self, node: NodeId) -> Result<Member, String> {
+    fn responding_member(&self, node: NodeId) -> Result<Member, PeerRequestError> {
         let member = self.member_with_id(node)?;
         let last_probe = self
             .peer_statuses()
             .remove(&node)
-            .ok_or("it was not probed yet")?;
-        last_probe.response.map_err(|error| error.to_string())?;
+            .ok_or(PeerRequestError::NotProbed)?;
+        last_probe.response?;
         Ok(member)
     }
 
-    fn member_with_id(&self, node: NodeId) -> Result<Member, String> {
+    fn member_with_id(&self, node: NodeId) -> Result<Member, PeerRequestError> {
         let mut members = self.status().members.into_iter();
         let found = members.find(|member| member.node == node);
-        Ok(found.ok_or("it is no member")?.member)
+        Ok(found.ok_or(PeerRequestError::NotMember)?.member)
     }
 
     /// Serves the other members on this listener, in a task that ends when the node stops.
@@ -335,7 +356,8 @@ impl v1::raft_server::Raft for Service {
         let request: Bytes = self.open(&request.into_inner().body)?;
         let history = self.history.clone();
         let response = tokio::task::spawn_blocking(move || history(&request)).await;
-        answer(&response.map_err(|_| Status::unavailable("node is stopping"))?)
+        let response = response.map_err(|_| Status::unavailable("node is stopping"))?;
+        answer(&response.map_err(|error| error.to_string()))
     }
 
     async fn ask_agents(

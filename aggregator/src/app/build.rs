@@ -201,7 +201,7 @@ impl Core {
 
     fn serve_peers(&self, listener: Listener, credentials: &Credentials) -> anyhow::Result<()> {
         let history = self.history.clone();
-        let respond = Arc::new(move |request: &[u8]| history.respond(request));
+        let respond = Arc::new(move |request: &[u8]| Ok(history.respond(request)?));
         let forwarding = Arc::new(self.submitter.clone());
         let agents = Arc::new(self.submitter.agent_requests().clone());
         let secrets = self.secrets.clone();

@@ -238,10 +238,8 @@ impl Bench {
                     {
                         let history = history.as_ref().map(Arc::downgrade).unwrap_or_default();
                         Arc::new(move |request| {
-                            history
-                                .upgrade()
-                                .ok_or("it has no history")?
-                                .respond(request)
+                            let history = history.upgrade().ok_or("it has no history")?;
+                            Ok(history.respond(request)?)
                         })
                     },
                     Arc::new(submitter.agent_requests().clone()),

@@ -142,6 +142,8 @@ pub(super) struct Others {
 }
 
 impl Members for Others {
+    type Error = anyhow::Error;
+
     fn others(&self) -> Vec<u64> {
         self.cluster
             .iter()
@@ -149,14 +151,12 @@ impl Members for Others {
             .collect()
     }
 
-    async fn ask(&self, node: u64, request: Bytes) -> Result<Bytes, String> {
+    async fn ask(&self, node: u64, request: Bytes) -> Result<Bytes, Self::Error> {
         let response = self.lan.ask(self.run, node, |host| async move {
             host.history.respond(&request)
         });
-        let response = tokio::time::timeout(Duration::from_secs(2), response)
-            .await
-            .map_err(|error| error.to_string())?;
-        response.map_err(|error| error.to_string())?
+        let response = tokio::time::timeout(Duration::from_secs(2), response).await?;
+        Ok(response??)
     }
 
     async fn blocking<T>(&self, work: impl FnOnce() -> T) -> T {

@@ -16,11 +16,13 @@ struct Others {
 }
 
 impl Members for Others {
+    type Error = Box<dyn std::error::Error + Send + Sync>;
+
     fn others(&self) -> Vec<u64> {
         self.stores.keys().copied().collect()
     }
 
-    async fn ask(&self, node: u64, request: Bytes) -> Result<Bytes, String> {
+    async fn ask(&self, node: u64, request: Bytes) -> Result<Bytes, Self::Error> {
         let mut response = crate::replica::respond(
             &[self.stores[&node].as_ref().ok_or("it is down")?],
             &request,
