@@ -376,7 +376,7 @@ fn templated_fields(
     for (name, source) in raw {
         match AlertTemplate::compile(&source.value) {
             Ok(template) => fields.push((name.into(), Arc::new(template))),
-            Err(error) => document.error(&source, error),
+            Err(error) => document.error(&source, error.to_string()),
         }
     }
     fields

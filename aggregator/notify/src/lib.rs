@@ -58,7 +58,7 @@ use ring::hmac;
 
 pub use archiving::{store_or_give_up, store_out_of_order};
 pub use filter::{check_label, read_matchers};
-pub use message::AlertTemplate;
+pub use message::{AlertTemplate, TemplateError};
 
 pub use message::links::{ActionLink, LinkAction, LinkError};
 pub use message::{escape_html, escape_markdown};

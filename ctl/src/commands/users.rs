@@ -235,11 +235,7 @@ pub(crate) async fn run_token(
 /// Reads a password from a file, if one is given. A password is never an argument, because `ps`
 /// would show it.
 pub(crate) fn read_password(file: Option<&Path>) -> anyhow::Result<Option<Secret>> {
-    Ok(file
-        .map(read_secret)
-        .transpose()
-        .map_err(anyhow::Error::msg)?
-        .map(Secret))
+    Ok(file.map(read_secret).transpose()?.map(Secret))
 }
 
 /// Prints the one-time link with which a user sets a password, or that the password is set.

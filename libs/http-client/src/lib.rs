@@ -14,7 +14,7 @@ mod tests;
 mod tls;
 
 pub use client::{HttpClient, RequestError, read_text};
-pub use options::{BasicAuth, HttpOptions, OptionError, TlsOptions, read_secret};
+pub use options::{BasicAuth, HttpOptions, OptionError, SecretFileError, TlsOptions, read_secret};
 pub use proxy::{Proxies, is_confidential};
 pub use reqwest::{Method, RequestBuilder, Response, StatusCode, Url, header};
 pub use tls::describe as describe_tls_error;

@@ -82,10 +82,10 @@ pub struct OptionError {
 }
 
 impl OptionError {
-    pub(crate) fn new(key: &'static str, reason: impl Into<String>) -> Self {
+    pub fn new(key: &'static str, reason: impl std::fmt::Display) -> Self {
         Self {
             key,
-            reason: reason.into(),
+            reason: reason.to_string(),
         }
     }
 }
@@ -179,12 +179,28 @@ pub(crate) fn parse_url(key: &'static str, text: &str) -> Result<Url, OptionErro
     })
 }
 
-/// Reads a file with one password, key or token. An error never contains the secret.
-pub fn read_secret(path: &Path) -> Result<String, String> {
-    let text = fs::read_to_string(path)
-        .map_err(|error| format!("failed to read {}: {error}", path.display()))?;
+/// Why a secret file is unusable. The error never contains the secret.
+#[derive(Debug, thiserror::Error)]
+pub enum SecretFileError {
+    #[error("failed to read {}: {error}", path.display())]
+    Read {
+        path: PathBuf,
+        error: std::io::Error,
+    },
+    #[error("{} is empty", path.display())]
+    Empty { path: PathBuf },
+}
+
+/// Reads a file with one password, key or token, and trims surrounding whitespace.
+pub fn read_secret(path: &Path) -> Result<String, SecretFileError> {
+    let text = fs::read_to_string(path).map_err(|error| SecretFileError::Read {
+        path: path.to_owned(),
+        error,
+    })?;
     match text.trim() {
-        "" => Err(format!("{} is empty", path.display())),
+        "" => Err(SecretFileError::Empty {
+            path: path.to_owned(),
+        }),
         value => Ok(value.to_owned()),
     }
 }

@@ -46,7 +46,7 @@ impl FirstUser {
         };
 
         let hash = read_secret(path)
-            .map_err(anyhow::Error::msg)
+            .map_err(anyhow::Error::new)
             .and_then(|password| Ok(hash_password(&password)?))
             .context("failed to load `api.admin_password_file`")?;
         Ok(Self {

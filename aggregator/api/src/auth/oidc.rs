@@ -189,7 +189,7 @@ impl Oidc {
             .as_deref()
             .map(read_secret)
             .transpose();
-        let secret = secret.map_err(anyhow::Error::msg)?.map(ClientSecret::new);
+        let secret = secret?.map(ClientSecret::new);
         let client = CoreClient::from_provider_metadata(
             provider,
             ClientId::new(self.settings.client_id.clone()),

@@ -18,9 +18,9 @@ pub(crate) use filters::{shorten, word};
 use links::Link;
 pub(crate) use markup::Markup;
 pub use markup::{escape_html, escape_markdown};
-pub use template::AlertTemplate;
 #[cfg(feature = "smtp")]
 pub(crate) use template::Warning;
+pub use template::{AlertTemplate, TemplateError};
 pub(crate) use template::{Globals, MessageTemplates, Template, UNUSED, output_fields};
 
 /// Values above this length get a row of their own.

@@ -38,6 +38,21 @@ const HTML_TEXT: &str = "markup";
 /// The error message for an option, such as `title`, whose value the template `body` never prints.
 pub(crate) const UNUSED: &str = "has no effect, because `body` does not use it";
 
+/// Why a template cannot be compiled or rendered, or why its output is unusable.
+#[derive(Debug, thiserror::Error)]
+pub enum TemplateError {
+    #[error("{0}")]
+    Jinja(minijinja::Error),
+    #[error("unknown variable `{name}`; {hint}")]
+    UnknownVariable { name: String, hint: String },
+    #[error("not valid JSON: {0}")]
+    InvalidJson(serde_json::Error),
+    #[error("expected a name without spaces and wildcards, found `{0}`")]
+    InvalidSubject(String),
+    #[error("`{0}` is no relative URL")]
+    InvalidUrl(String),
+}
+
 /// A compiled template.
 #[derive(Debug)]
 pub(crate) struct Template {
@@ -61,11 +76,11 @@ impl Warning {
     }
 
     /// Returns the text of a rendered template. If rendering failed, the error becomes the warning.
-    fn keep_error(&self, name: &str, rendered: Result<String, String>) -> Option<String> {
+    fn keep_error(&self, name: &str, rendered: Result<String, TemplateError>) -> Option<String> {
         match rendered {
             Ok(text) => Some(text),
             Err(error) => {
-                warn!(name, error, "failed to render template");
+                warn!(name, %error, "failed to render template");
                 self.set(format!(
                     "the template for `{name}` has failed, and was not used: {error}"
                 ));
@@ -87,13 +102,13 @@ pub(crate) struct Globals {
 
 impl Template {
     /// Compiles a template for plain text.
-    pub(crate) fn text(source: &str) -> Result<Self, String> {
+    pub(crate) fn text(source: &str) -> Result<Self, TemplateError> {
         Self::compile(TEXT, source, &Globals::default(), &example_messages())
     }
 
     /// Compiles a template whose own text is markup. The values that it prints are escaped, unless
     /// they are marked `safe`.
-    pub(crate) fn markup(source: &str, markup: Markup) -> Result<Self, String> {
+    pub(crate) fn markup(source: &str, markup: Markup) -> Result<Self, TemplateError> {
         let name = match markup {
             Markup::Plain => TEXT,
             Markup::Markdown => MARKDOWN_TEXT,
@@ -103,31 +118,35 @@ impl Template {
     }
 
     /// Compiles a template for plain text that has only the variable `options`.
-    pub(crate) fn options(source: &str, globals: &Globals) -> Result<Self, String> {
+    pub(crate) fn options(source: &str, globals: &Globals) -> Result<Self, TemplateError> {
         Self::compile::<()>(TEXT, source, globals, &[])
     }
 
     /// Compiles a template for an HTML document.
     #[cfg(feature = "smtp")]
-    pub(crate) fn html(source: &str) -> Result<Self, String> {
+    pub(crate) fn html(source: &str) -> Result<Self, TemplateError> {
         Self::compile(HTML, source, &Globals::default(), &example_messages())
     }
 
     /// Compiles a template for the JSON body of a notification.
-    pub(crate) fn json(source: &str, globals: &Globals) -> Result<Self, String> {
+    pub(crate) fn json(source: &str, globals: &Globals) -> Result<Self, TemplateError> {
         Self::compile(JSON, source, globals, &example_messages())
     }
 
     /// Compiles a template for a body with several alerts: plain text, or one or several JSON
     /// values.
-    pub(crate) fn archive(source: &str, globals: &Globals, is_text: bool) -> Result<Self, String> {
+    pub(crate) fn archive(
+        source: &str,
+        globals: &Globals,
+        is_text: bool,
+    ) -> Result<Self, TemplateError> {
         let alerts = Alerts::new(&[examples::archived(1), examples::archived(2)]);
         let name = if is_text { TEXT } else { JSON };
         Self::compile(name, source, globals, &[alerts])
     }
 
     /// Compiles a template for a JSON body with one archived alert, whose keys are the variables.
-    pub(crate) fn archive_one(source: &str, globals: &Globals) -> Result<Self, String> {
+    pub(crate) fn archive_one(source: &str, globals: &Globals) -> Result<Self, TemplateError> {
         Self::compile(
             JSON,
             source,
@@ -138,7 +157,7 @@ impl Template {
 
     /// Compiles a template that extracts the error message from the response of a service. Its
     /// variables are `response` (the parsed JSON) and `text` (the raw body).
-    pub(crate) fn response(source: &str) -> Result<Self, String> {
+    pub(crate) fn response(source: &str) -> Result<Self, TemplateError> {
         let mut template = Self::options(source, &Globals::default())?;
         // Missing keys render as empty text, which means that the response reports no error.
         template
@@ -148,7 +167,7 @@ impl Template {
     }
 
     /// Compiles a template for plain text about an archived alert.
-    pub(crate) fn alert(source: &str) -> Result<Self, String> {
+    pub(crate) fn alert(source: &str) -> Result<Self, TemplateError> {
         Self::compile(
             TEXT,
             source,
@@ -161,7 +180,7 @@ impl Template {
     /// is printed as one word, as by falcosidekick: `Terminal shell in container` as
     /// `terminal_shell_in_container`.
     #[cfg(feature = "brokers")]
-    pub(crate) fn subject(source: &str) -> Result<Self, String> {
+    pub(crate) fn subject(source: &str) -> Result<Self, TemplateError> {
         let alerts = Alerts::new(&[examples::archived(1)]).alerts;
         let template = Self::compile(SUBJECT, source, &Globals::default(), &alerts)?;
 
@@ -169,9 +188,7 @@ impl Template {
         if subject.is_empty()
             || subject.contains(|letter: char| letter.is_whitespace() || "*>+#".contains(letter))
         {
-            return Err(format!(
-                "expected a name without spaces and wildcards, found `{subject}`"
-            ));
+            return Err(TemplateError::InvalidSubject(subject));
         }
 
         Ok(template)
@@ -184,7 +201,7 @@ impl Template {
         source: &str,
         globals: &Globals,
         examples: &[E],
-    ) -> Result<Self, String> {
+    ) -> Result<Self, TemplateError> {
         let mut environment = Environment::new();
         environment.set_fuel(Some(FUEL));
         environment.set_formatter(print_value);
@@ -203,7 +220,7 @@ impl Template {
 
         environment
             .add_template_owned(name, source.to_owned())
-            .map_err(|error| error.to_string())?;
+            .map_err(TemplateError::Jinja)?;
         let template = Self {
             environment,
             name,
@@ -227,7 +244,7 @@ impl Template {
     }
 
     /// Fails, with a hint, if the template uses a variable that is neither in `example` nor global.
-    fn check_variables(&self, example: &impl Serialize) -> Result<(), String> {
+    fn check_variables(&self, example: &impl Serialize) -> Result<(), TemplateError> {
         let example = serde_json::to_value(example).expect("an example has only text keys");
         let known: Vec<&str> = example
             .as_object()
@@ -239,7 +256,7 @@ impl Template {
         let template = self
             .environment
             .get_template(self.name)
-            .map_err(|error| error.to_string())?;
+            .map_err(TemplateError::Jinja)?;
         let globals: Vec<&str> = self.environment.globals().map(|(name, _)| name).collect();
         let nested = false; // `a.b` counts as the variable `a`.
         let mut unknown: Vec<String> = template.undeclared_variables(nested).into_iter().collect();
@@ -253,23 +270,26 @@ impl Template {
             || format!("expected one of {}", known.join(", ")),
             |similar| format!("did you mean `{similar}`?"),
         );
-        Err(format!("unknown variable `{name}`; {hint}"))
+        Err(TemplateError::UnknownVariable {
+            name: name.clone(),
+            hint,
+        })
     }
 
-    pub(crate) fn render(&self, variables: &impl Serialize) -> Result<String, String> {
+    pub(crate) fn render(&self, variables: &impl Serialize) -> Result<String, TemplateError> {
         let template = self
             .environment
             .get_template(self.name)
-            .map_err(|error| error.to_string())?;
+            .map_err(TemplateError::Jinja)?;
         let text = template
             .render(Serde(variables))
-            .map_err(|error| error.to_string())?;
+            .map_err(TemplateError::Jinja)?;
 
         if self.name == JSON {
             let mut values = serde_json::Deserializer::from_str(&text).into_iter::<IgnoredAny>();
             values
                 .try_for_each(|value| value.map(drop))
-                .map_err(|error| format!("not valid JSON: {error}"))?;
+                .map_err(TemplateError::InvalidJson)?;
         }
         Ok(text)
     }
@@ -327,7 +347,7 @@ fn render_each(
 pub struct AlertTemplate(Template);
 
 impl AlertTemplate {
-    pub fn compile(source: &str) -> Result<Self, String> {
+    pub fn compile(source: &str) -> Result<Self, TemplateError> {
         Template::compile(
             TEXT,
             source,
@@ -410,10 +430,8 @@ impl MessageTemplates {
         external_url: Option<&str>,
     ) -> Result<Self, OptionError> {
         let used = Template::variables(body);
-        let body = Template::json(body, globals).map_err(|reason| OptionError {
-            key: "body",
-            reason,
-        })?;
+        let body =
+            Template::json(body, globals).map_err(|error| OptionError::new("body", error))?;
 
         let title = Self::compile_part("title", title, &used, markup)?;
         let text = Self::compile_part("text", text, &used, markup)?;
@@ -443,7 +461,7 @@ impl MessageTemplates {
         }
 
         let template =
-            Template::markup(source, markup).map_err(|reason| OptionError { key, reason })?;
+            Template::markup(source, markup).map_err(|error| OptionError::new(key, error))?;
         Ok(Some(template))
     }
 
@@ -476,15 +494,15 @@ impl MessageTemplates {
 mod tests {
     use super::*;
 
-    fn json(source: &str) -> Result<Template, String> {
+    fn json(source: &str) -> Result<Template, TemplateError> {
         Template::json(source, &Globals::default())
     }
 
     #[track_caller]
-    fn check(template: Result<Template, String>, expected: &str) {
+    fn check(template: Result<Template, TemplateError>, expected: &str) {
         let message = Message::new(&examples::finding(), None);
         let rendered = template.and_then(|template| template.render(&message));
-        assert_eq!(rendered.unwrap_or_else(|error| error), expected);
+        assert_eq!(rendered.unwrap_or_else(|error| error.to_string()), expected);
     }
 
     #[test]
@@ -520,7 +538,7 @@ mod tests {
             Template::text("{{ titel }}"),
             "unknown variable `titel`; did you mean `title`?",
         );
-        let error = |template: Result<Template, String>| template.unwrap_err();
+        let error = |template: Result<Template, TemplateError>| template.unwrap_err().to_string();
         assert!(error(Template::text("{{ title")).contains("syntax error"));
         assert!(error(Template::text("{{ title | upcase }}")).contains("upcase"));
         assert!(error(Template::subject("falco.*.{{ rule }}")).contains("wildcards"));

@@ -242,7 +242,9 @@ impl Preset {
         for (name, option) in &self.file.options {
             let key = option.key(name);
             let value = match (given.get(&key), &option.default) {
-                (Some(path), _) if option.secret => read_secret(Path::new(path)),
+                (Some(path), _) if option.secret => {
+                    read_secret(Path::new(path)).map_err(|error| error.to_string())
+                }
                 // `option.values` lists the allowed values. If it is empty, any value is allowed.
                 (Some(value), _) if option.values.is_empty() || option.values.contains(value) => {
                     Ok(value.clone())
@@ -328,10 +330,7 @@ impl Preset {
             error: Some(Template::response(&self.file.error).expect("a test builds every preset")),
         };
         let source = given.get("body").unwrap_or(&self.file.body);
-        let in_body = |reason| OptionError {
-            key: "body",
-            reason,
-        };
+        let in_body = |error| OptionError::new("body", error);
 
         match (self.file.mode, context.mode) {
             // A preset that is only an archive has a body for a whole batch.
@@ -401,10 +400,7 @@ impl Preset {
         let updates = updates
             .map(Updates::new)
             .transpose()
-            .map_err(|reason| OptionError {
-                key: "update",
-                reason,
-            })?;
+            .map_err(|error| OptionError::new("update", error))?;
 
         let secret = options
             .get("webhook_secret")
@@ -428,7 +424,7 @@ fn render_with_options(
 ) -> Result<String, OptionError> {
     Template::options(source, globals)
         .and_then(|template| template.render(&()))
-        .map_err(|reason| OptionError { key, reason })
+        .map_err(|error| OptionError::new(key, error))
 }
 
 /// Compiles the templates for labels or annotations. The user's entries in `given` extend or
@@ -460,7 +456,7 @@ fn mapping(
 
         match Template::alert(&source.value) {
             Ok(template) => drop(templates.insert(name, template)),
-            Err(reason) => document.error(&source, reason),
+            Err(error) => document.error(&source, error.to_string()),
         }
     }
 

@@ -14,7 +14,7 @@ use tiercel_http_client::{OptionError, TlsOptions, read_secret};
 use tokio_rustls::rustls::ClientConfig;
 
 use super::endpoint::Endpoint;
-use crate::message::{Template, parse};
+use crate::message::{Template, TemplateError, parse};
 use crate::options::BuiltReceiver;
 use crate::{Archive, DeliveryError, Receiver, RejectedAlert};
 use tiercel_state::{ArchiveAlert, UnixMillis};
@@ -103,10 +103,7 @@ impl BrokerOptions {
             (None, None) => None,
             (Some(username), Some(path)) => {
                 // This only checks the file. The password is read again for each connection.
-                read_secret(&path).map_err(|reason| OptionError {
-                    key: "password_file",
-                    reason,
-                })?;
+                read_secret(&path).map_err(|error| OptionError::new("password_file", error))?;
                 Some((username, path))
             }
             (Some(_), None) => {
@@ -142,7 +139,7 @@ impl Brokers {
         let Some((username, path)) = &self.login else {
             return Ok(None);
         };
-        let password = read_secret(path).map_err(anyhow::Error::msg)?;
+        let password = read_secret(path)?;
         Ok(Some((username.clone(), password)))
     }
 }
@@ -164,7 +161,7 @@ pub(super) struct Message {
 }
 
 impl Message {
-    fn new(alert: &ArchiveAlert, subject: &Template) -> Result<Self, String> {
+    fn new(alert: &ArchiveAlert, subject: &Template) -> Result<Self, TemplateError> {
         let document = alert.to_json();
 
         let mut subject = subject.render(&parse(&document))?;
@@ -239,9 +236,9 @@ impl<B: Broker> BrokerArchive<B> {
         for alert in alerts {
             match Message::new(alert, &self.subject) {
                 Ok(message) => messages.push(message),
-                Err(reason) => rejected.push(RejectedAlert {
+                Err(error) => rejected.push(RejectedAlert {
                     alert_id: alert.alert_id.to_string(),
-                    reason,
+                    reason: error.to_string(),
                 }),
             }
         }

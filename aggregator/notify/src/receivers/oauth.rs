@@ -50,7 +50,6 @@ impl OAuthOptions {
     /// Checks the options and returns the source of tokens. Fails if a file cannot be read. The
     /// files are read again for each token.
     pub(super) fn source(self) -> Result<OAuthTokenSource, OptionError> {
-        let failed = |key| move |reason| OptionError { key, reason };
         let http = HttpOptions {
             url: Some(self.token_url.clone()),
             ca_file: self.ca_file.clone(),
@@ -58,14 +57,14 @@ impl OAuthOptions {
         };
 
         http.url()
-            .map_err(|error| error.reason)
-            .map_err(failed("oauth2.token_url"))?;
+            .map_err(|error| OptionError::new("oauth2.token_url", error.reason))?;
         http.client(&[])
-            .map_err(|error| error.reason)
-            .map_err(failed("oauth2.ca_file"))?;
-        read_secret(&self.client_secret_file).map_err(failed("oauth2.client_secret_file"))?;
+            .map_err(|error| OptionError::new("oauth2.ca_file", error.reason))?;
+        read_secret(&self.client_secret_file)
+            .map_err(|error| OptionError::new("oauth2.client_secret_file", error))?;
         if let Some(path) = &self.refresh_token_file {
-            read_secret(path).map_err(failed("oauth2.refresh_token_file"))?;
+            read_secret(path)
+                .map_err(|error| OptionError::new("oauth2.refresh_token_file", error))?;
         }
 
         Ok(OAuthTokenSource {
@@ -114,9 +113,7 @@ impl OAuthTokenSource {
             ..
         } = &self.options;
         let client = BasicClient::new(ClientId::new(client_id.clone()))
-            .set_client_secret(ClientSecret::new(
-                read_secret(client_secret_file).map_err(anyhow::Error::msg)?,
-            ))
+            .set_client_secret(ClientSecret::new(read_secret(client_secret_file)?))
             .set_token_uri(TokenUrl::new(token_url.clone())?)
             .set_auth_type(auth_type);
         let scopes = scopes.iter().cloned().map(Scope::new).collect::<Vec<_>>();
@@ -134,11 +131,7 @@ impl OAuthTokenSource {
             }
         };
 
-        let refresh_token = refresh_token_file
-            .as_deref()
-            .map(read_secret)
-            .transpose()
-            .map_err(anyhow::Error::msg)?;
+        let refresh_token = refresh_token_file.as_deref().map(read_secret).transpose()?;
         let response = match refresh_token {
             Some(token) => {
                 client

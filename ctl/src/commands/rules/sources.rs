@@ -79,10 +79,7 @@ async fn pull(
     let mut registry = Registry::default();
     if let Some(arguments) = arguments {
         let password_file = arguments.registry_password_file.as_deref();
-        let password = password_file
-            .map(read_secret)
-            .transpose()
-            .map_err(anyhow::Error::msg)?;
+        let password = password_file.map(read_secret).transpose()?;
         registry.credentials = arguments.registry_user.clone().zip(password);
         registry.ca_file = arguments.registry_ca.clone();
     }

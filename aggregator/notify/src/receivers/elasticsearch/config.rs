@@ -49,18 +49,15 @@ impl ReceiverConfig for ElasticsearchConfig {
         }?;
 
         if let Some(path) = &self.api_key_file {
-            let invalid = |reason| OptionError {
-                key: "api_key_file",
-                reason,
-            };
             if http.basic_auth.is_some() || http.bearer_token_file.is_some() {
-                return Err(invalid(
-                    "`basic_auth` or `bearer_token_file` is set too".to_owned(),
+                return Err(OptionError::new(
+                    "api_key_file",
+                    "`basic_auth` or `bearer_token_file` is set too",
                 ));
             }
 
             // This only checks the file. The key is read again for each request.
-            read_secret(path).map_err(invalid)?;
+            read_secret(path).map_err(|error| OptionError::new("api_key_file", error))?;
         }
 
         let own_headers = ["content-type"];

@@ -72,10 +72,8 @@ impl ElasticsearchArchive {
 
     async fn send(&self, mut request: RequestBuilder) -> Result<Response, RequestError> {
         if let Some(path) = &self.api_key_file {
-            let api_key = read_secret(path).map_err(|reason| OptionError {
-                key: "api_key_file",
-                reason,
-            })?;
+            let api_key =
+                read_secret(path).map_err(|error| OptionError::new("api_key_file", error))?;
             request = request.header(AUTHORIZATION, format!("ApiKey {api_key}"));
         }
         self.client.send(request).await

@@ -86,7 +86,7 @@ impl ReceiverConfig for KafkaConfig {
         _: &Context<'_>,
     ) -> Result<BuiltReceiver, OptionError> {
         let key = self.key.as_deref().unwrap_or("{{ tiercel.alert_id }}");
-        let key = Template::alert(key).map_err(|reason| OptionError { key: "key", reason })?;
+        let key = Template::alert(key).map_err(|error| OptionError::new("key", error))?;
         let brokers = options.brokers("brokers", &self.brokers)?;
         let kafka = Kafka {
             login: self.login(&brokers)?,

@@ -28,10 +28,7 @@ impl ReceiverConfig for MqttConfig {
 
     fn build(self, options: BrokerOptions, _: &Context<'_>) -> Result<BuiltReceiver, OptionError> {
         let topic = Template::subject(self.topic.as_deref().unwrap_or("falco/events"));
-        let topic = topic.map_err(|reason| OptionError {
-            key: "topic",
-            reason,
-        })?;
+        let topic = topic.map_err(|error| OptionError::new("topic", error))?;
         let mqtt = Mqtt {
             brokers: options.brokers("address", &[self.address])?,
         };

@@ -39,15 +39,10 @@ impl ReceiverConfig for NatsConfig {
             .subject
             .as_deref()
             .unwrap_or("falco.{{ priority }}.{{ rule }}");
-        let subject = Template::subject(subject).map_err(|reason| OptionError {
-            key: "subject",
-            reason,
-        })?;
+        let subject =
+            Template::subject(subject).map_err(|error| OptionError::new("subject", error))?;
         if let Some(path) = &self.credentials_file {
-            read_secret(path).map_err(|reason| OptionError {
-                key: "credentials_file",
-                reason,
-            })?;
+            read_secret(path).map_err(|error| OptionError::new("credentials_file", error))?;
         }
         let nats = Nats {
             brokers: options.brokers("servers", &self.servers)?,

@@ -41,10 +41,7 @@ impl ReceiverConfig for PostgresqlConfig {
 
     fn build(self, tls: TlsOptions, _: &Context<'_>) -> Result<BuiltReceiver, OptionError> {
         if let Some(path) = &self.password_file {
-            read_secret(path).map_err(|reason| OptionError {
-                key: "password_file",
-                reason,
-            })?;
+            read_secret(path).map_err(|error| OptionError::new("password_file", error))?;
         }
 
         // The names of schema and table are quoted as identifiers of SQL.

@@ -49,7 +49,7 @@ impl PostgresqlArchive {
             .dbname(&self.database)
             .application_name("tiercel");
         if let Some(path) = &self.password_file {
-            config.password(read_secret(path).map_err(anyhow::Error::msg)?);
+            config.password(read_secret(path)?);
         }
 
         let mut stream = self.server.connect().await?;

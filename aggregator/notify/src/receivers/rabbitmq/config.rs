@@ -36,10 +36,7 @@ impl ReceiverConfig for RabbitmqConfig {
 
     fn build(self, options: BrokerOptions, _: &Context<'_>) -> Result<BuiltReceiver, OptionError> {
         let routing_key = Template::subject(self.routing_key.as_deref().unwrap_or("falco"));
-        let routing_key = routing_key.map_err(|reason| OptionError {
-            key: "routing_key",
-            reason,
-        })?;
+        let routing_key = routing_key.map_err(|error| OptionError::new("routing_key", error))?;
 
         let rabbitmq = Rabbitmq {
             brokers: options.brokers("address", &[self.address])?,

@@ -43,10 +43,7 @@ impl ReceiverConfig for RedisConfig {
 
     fn build(self, tls: TlsOptions, _: &Context<'_>) -> Result<BuiltReceiver, OptionError> {
         if let Some(path) = &self.password_file {
-            read_secret(path).map_err(|reason| OptionError {
-                key: "password_file",
-                reason,
-            })?;
+            read_secret(path).map_err(|error| OptionError::new("password_file", error))?;
         }
         Ok(BuiltReceiver::Archive(Arc::new(RedisArchive {
             server: Endpoint::parse("address", &self.address)?.with_tls(&tls, self.tls)?,

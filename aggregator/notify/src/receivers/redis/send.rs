@@ -58,7 +58,7 @@ impl RedisArchive {
             BufReader::new(self.server.encrypt(self.server.connect().await?).await?);
 
         if let Some(path) = &self.password_file {
-            let password = read_secret(path).map_err(anyhow::Error::msg)?;
+            let password = read_secret(path)?;
             // The default user is not named, because Redis 5 accepts only a password.
             let command = if self.username == "default" {
                 vec!["AUTH", &password]

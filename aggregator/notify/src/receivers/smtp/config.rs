@@ -107,10 +107,7 @@ impl SmtpConfig {
                 .iter()
                 .map(|address| parse_mailbox("to", address))
                 .collect::<Result<_, _>>()?,
-            subject: Template::text(subject).map_err(|reason| OptionError {
-                key: "subject",
-                reason,
-            })?,
+            subject: Template::text(subject).map_err(|error| OptionError::new("subject", error))?,
             text: Template::text(include_str!("mail.txt")).expect("a test renders this template"),
             html: Template::html(include_str!("mail.html")).expect("a test renders this template"),
             external_url: external_url.map(str::to_owned),

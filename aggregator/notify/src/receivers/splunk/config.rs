@@ -30,10 +30,8 @@ impl ReceiverConfig for SplunkConfig {
     type Shared = HttpOptions;
 
     fn build(self, mut http: HttpOptions, _: &Context<'_>) -> Result<BuiltReceiver, OptionError> {
-        let token = read_secret(&self.token_file).map_err(|reason| OptionError {
-            key: "token_file",
-            reason,
-        })?;
+        let token =
+            read_secret(&self.token_file).map_err(|error| OptionError::new("token_file", error))?;
         http.headers
             .insert("Authorization".to_owned(), format!("Splunk {token}"));
 

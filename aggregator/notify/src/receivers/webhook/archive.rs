@@ -47,8 +47,8 @@ impl Service for AlertWebhook {
                 None => Ok(item.json_with_uuid()),
             };
             let bodies = items.iter().map(render).collect::<Result<Vec<_>, _>>();
-            let bodies = bodies.map_err(|reason| DeliveryError::Permanent {
-                source: anyhow::Error::msg(reason),
+            let bodies = bodies.map_err(|error| DeliveryError::Permanent {
+                source: error.into(),
             })?;
 
             // The body is a JSON array, or the only document if `batch_size` is 1.

@@ -87,10 +87,9 @@ impl ReceiverConfig for WebhookConfig {
             .body
             .as_deref()
             .map(|source| Template::archive_one(source, &Globals::default()));
-        let body = body.transpose().map_err(|reason| OptionError {
-            key: "body",
-            reason,
-        })?;
+        let body = body
+            .transpose()
+            .map_err(|error| OptionError::new("body", error))?;
         let webhook = AlertWebhook {
             destination: self.destination(&http)?,
             signer: self.signer()?,
@@ -135,10 +134,7 @@ impl WebhookConfig {
 
     fn signer(&self) -> Result<Option<Signer>, OptionError> {
         let signer = self.secret_file.as_deref().map(read_secrets).transpose();
-        signer.map_err(|reason| OptionError {
-            key: "secret_file",
-            reason,
-        })
+        signer.map_err(|error| OptionError::new("secret_file", error))
     }
 
     fn templates(

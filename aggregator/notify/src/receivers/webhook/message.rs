@@ -74,16 +74,24 @@ pub(crate) struct Signer {
     keys: Vec<hmac::Key>,
 }
 
+/// Why the signing secrets are invalid. The error never contains a secret.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum SigningKeyError {
+    #[error("expected one secret, or two during a rotation; found {0}")]
+    Count(usize),
+    #[error("the secret after `whsec_` is not base64")]
+    NotBase64,
+    #[error("expected a secret of at least {SECRET_BYTES_MIN} bytes, found {0}")]
+    TooShort(usize),
+}
+
 impl Signer {
     /// Parses secrets, one per line: `whsec_` and base64, or plain text.
-    pub(super) fn parse(text: &str) -> Result<Self, String> {
+    pub(super) fn parse(text: &str) -> Result<Self, SigningKeyError> {
         let secrets = text.lines().map(str::trim).filter(|line| !line.is_empty());
         let keys = secrets.map(parse_key).collect::<Result<Vec<_>, _>>()?;
         if keys.is_empty() || keys.len() > SECRETS_MAX {
-            return Err(format!(
-                "expected one secret, or two during a rotation; found {}",
-                keys.len()
-            ));
+            return Err(SigningKeyError::Count(keys.len()));
         }
         Ok(Self { keys })
     }
@@ -94,18 +102,15 @@ impl Signer {
     }
 }
 
-fn parse_key(line: &str) -> Result<hmac::Key, String> {
+fn parse_key(line: &str) -> Result<hmac::Key, SigningKeyError> {
     let secret = match line.strip_prefix(ENCODED_SECRET_PREFIX) {
         Some(encoded) => STANDARD
             .decode(encoded)
-            .map_err(|_| "the secret after `whsec_` is not base64")?,
+            .map_err(|_| SigningKeyError::NotBase64)?,
         None => line.as_bytes().to_vec(),
     };
     if secret.len() < SECRET_BYTES_MIN {
-        return Err(format!(
-            "expected a secret of at least {SECRET_BYTES_MIN} bytes, found {}",
-            secret.len()
-        ));
+        return Err(SigningKeyError::TooShort(secret.len()));
     }
     Ok(hmac::Key::new(hmac::HMAC_SHA256, &secret))
 }
@@ -140,7 +145,7 @@ mod tests {
             "whsec_???????????????????",
             "0123456789abcdef\n0123456789abcdef\n0123456789abcdef",
         ] {
-            let error = Signer::parse(text).unwrap_err();
+            let error = Signer::parse(text).unwrap_err().to_string();
             assert!(
                 !error.contains("short-one") && !error.contains("abcdef"),
                 "{error}"

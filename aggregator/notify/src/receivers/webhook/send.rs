@@ -77,8 +77,8 @@ impl Webhook<Notifications> {
     ) -> Result<(), DeliveryError> {
         let client = &self.destination.client;
         let url = updates.url(client, notification);
-        let url = url.map_err(|reason| DeliveryError::Permanent {
-            source: anyhow::Error::msg(reason),
+        let url = url.map_err(|error| DeliveryError::Permanent {
+            source: error.into(),
         })?;
         let first = outside_thread(notification);
         self.request(client.post_to(url), &first).await.map(drop)
@@ -181,8 +181,8 @@ impl Archive for Webhook<Template> {
     ) -> BoxFuture<'a, Result<Vec<RejectedAlert>, DeliveryError>> {
         Box::pin(async {
             let body = self.body.render(&Alerts::new(alerts));
-            let body = body.map_err(|reason| DeliveryError::Permanent {
-                source: anyhow::Error::msg(reason),
+            let body = body.map_err(|error| DeliveryError::Permanent {
+                source: error.into(),
             })?;
             self.destination
                 .send(self.destination.client.post().body(body))

@@ -8,7 +8,7 @@ use tiercel_alert::Text;
 use tiercel_http_client::{HttpClient, Url};
 use tiercel_state::Notification;
 
-use crate::message::{Message, Template, event};
+use crate::message::{Message, Template, TemplateError, event};
 
 /// Size limit for the reference that identifies a message at the service. Every member stores it.
 const REFERENCE_BYTES_MAX: usize = 256;
@@ -40,7 +40,7 @@ pub(crate) struct Updates {
 }
 
 impl Updates {
-    pub(crate) fn new(options: &UpdateOptions) -> Result<Self, String> {
+    pub(crate) fn new(options: &UpdateOptions) -> Result<Self, TemplateError> {
         Ok(Self {
             url: Template::text(&options.url)?,
             options: options.clone(),
@@ -63,11 +63,11 @@ impl Updates {
         &self,
         client: &HttpClient,
         notification: &Notification,
-    ) -> Result<Url, String> {
+    ) -> Result<Url, TemplateError> {
         let url = self.url.render(&Message::new(notification, None))?;
         client
             .url_relative(&url)
-            .ok_or_else(|| format!("`{url}` is no relative URL"))
+            .ok_or(TemplateError::InvalidUrl(url))
     }
 
     /// Extracts the reference to a new message from the response. If the response has none, as with
