@@ -138,15 +138,17 @@ BEFORE_DESCRIPTION = r',\s*(?:(?:"\w+",\s*)*\]\s*\.map\(\|name\| \w+\(name, |des
 
 
 def metrics_of(directory):
-    """Finds the names of metrics in the source. A description follows its name, or is the nearest variable `description`."""
+    """Finds the names of metrics in the source. A description is next to its name, or is the nearest variable `description`."""
     found = {}
     for file in sorted((ROOT / directory).rglob("*.rs")):
         source = re.split(r"#\[cfg\(test\)\]\nmod tests \{", file.read_text())[0]
-        if "test" in str(file.relative_to(ROOT)) or not re.search(r"\b(counter|gauge|histogram)(_with)?\(", source):
+        if "test" in str(file.relative_to(ROOT)) or not re.search(r"\b(counter|gauge|histogram)(_with|!)?\(", source):
             continue
         variables = list(re.finditer(r"let description =\s*" + TEXT, source))
         for name in re.finditer(METRIC, source):
-            if following := re.match(BEFORE_DESCRIPTION + TEXT, source[name.end() :]):
+            if preceding := re.search(r"!\(\s*description: " + TEXT + r",\s*$", source[: name.start()]):
+                description = preceding[1]
+            elif following := re.match(BEFORE_DESCRIPTION + TEXT, source[name.end() :]):
                 description = following[1]
             elif variables:
                 description = min(variables, key=lambda variable: abs(variable.start() - name.start()))[1]
@@ -159,7 +161,7 @@ def metrics_of(directory):
 def metrics():
     yield "# Metrics"
     yield "Names that end with `_total` are counters. [Monitor Tiercel](../tasks/monitoring.md#metrics) says which metrics to watch, and what to do."
-    for title, port, directory in [("Agent", 8765, "node-agent"), ("Aggregator", 2801, "aggregator/src/metrics")]:
+    for title, port, directory in [("Agent", 8765, "node-agent"), ("Aggregator", 2801, "aggregator")]:
         yield f"## {title}"
         yield f"These metrics are at `/metrics` on port {port}."
         yield table(["metric", "meaning"], metrics_of(directory))

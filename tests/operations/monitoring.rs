@@ -340,6 +340,18 @@ fn alerts_and_dashboards_find_their_metrics() {
         "{page}"
     );
 
+    // Raft starts first, and its metrics would stay empty if the recorder were installed later.
+    for metric in [
+        "tiercel_aggregator_raft_leader_changes_total",
+        "tiercel_aggregator_raft_log_fsync_duration_seconds_count",
+    ] {
+        wait_for(metric, METRICS_LIMIT, || {
+            (metric_sum(&cluster.metrics(0).unwrap(), metric) > 0).then_some(())
+        })
+        .unwrap();
+    }
+    assert!(page.contains(r#"fsync_duration_seconds_bucket{le="0.0005"}"#));
+
     if let Some(why) = missing_kernel_support() {
         return skip(TEST, &why);
     }

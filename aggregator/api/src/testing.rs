@@ -11,7 +11,7 @@ use tiercel_notify::Receivers;
 use tiercel_proto::{AlertId, Generation, Lane, Sequence, SpoolId, v1};
 use tiercel_raft::{
     BackupRecord, ClusterStatus, DiskSpace, Health, HealthReport, Member, MemberStatus, Operation,
-    OperationError, Outcome, ProposeError, Role, WriteStats,
+    OperationError, Outcome, ProposeError, Role,
 };
 use tiercel_state::{
     Admission, AgentState, AlertOutcome, Author, Backlog, Batch, Command, Counters, Item,
@@ -263,9 +263,6 @@ pub fn health() -> Health {
         }),
         log_bytes: 7,
         quarantine: None,
-        writes: WriteStats::default(),
-        leader_changes: 1,
-        proposals_failed: 0,
         backups: Some(BackupRecord {
             every_ms: 3_600_000,
             succeeded_at: Some(now),
@@ -405,4 +402,20 @@ pub fn receivers(text: &str) -> Receivers {
     let entries: Vec<Section> = document.read(&document.root()).unwrap();
     let (receivers, _) = tiercel_notify::build(&mut document, &entries, None);
     document.finish(Some(receivers)).unwrap()
+}
+
+/// Returns the value of a series, such as `name{label="value"}`, in Prometheus text output.
+///
+/// # Panics
+///
+/// Panics if the series is missing or its value is not an integer.
+#[track_caller]
+pub fn sample(metrics: &str, series: &str) -> u64 {
+    let value = metrics
+        .lines()
+        .find_map(|line| line.strip_prefix(series)?.strip_prefix(' ')?.parse().ok());
+    let Some(value) = value else {
+        panic!("{series} is not in\n{metrics}");
+    };
+    value
 }

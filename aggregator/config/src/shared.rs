@@ -134,6 +134,7 @@ impl<T: Into<SharedConfig>> From<T> for CurrentConfig {
 impl CurrentConfig {
     /// Starts with the configuration in the file of this node.
     pub fn new(config: Arc<SharedConfig>) -> Self {
+        config.receivers.register_metrics();
         Self(Arc::new(Inner {
             config: watch::Sender::new(config),
             status: Mutex::default(),
@@ -148,6 +149,7 @@ impl CurrentConfig {
     /// Replaces the configuration.
     pub fn set(&self, mut config: SharedConfig) {
         config.receivers.continue_stats(&self.get().receivers);
+        config.receivers.register_metrics();
         self.0.config.send_replace(Arc::new(config));
     }
 

@@ -38,6 +38,7 @@
 //! ```
 
 mod archiving;
+mod attempts;
 mod examples;
 mod filter;
 #[cfg(test)]
@@ -60,10 +61,11 @@ pub use archiving::{store_or_give_up, store_out_of_order};
 pub use filter::{check_label, read_matchers};
 pub use message::{AlertTemplate, TemplateError};
 
+pub use attempts::{AttemptStats, LATENCY_BUCKETS_SECONDS};
 pub use message::links::{ActionLink, LinkAction, LinkError};
 pub use message::{escape_html, escape_markdown};
 pub use options::DeliveryGuarantee;
-pub use receivers::{AttemptStats, InstrumentedNotifier, LATENCY_BUCKETS_SECONDS, Receivers};
+pub use receivers::{InstrumentedNotifier, Receivers};
 pub use registry::{build, schema};
 use tiercel_alert::Text;
 use tiercel_http_client::RequestError;

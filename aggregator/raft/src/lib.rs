@@ -45,7 +45,7 @@ pub use disk::DiskSpace;
 pub use failure::Failure;
 pub use health::doctor::HealthReport;
 pub use health::{Health, MEMBERS, describe_component};
-pub use log::{LogError, LogOwner, WRITE_BUCKETS_SECONDS, WriteStats};
+pub use log::{LogError, LogOwner, WRITE_BUCKETS_SECONDS};
 pub use membership::admin::OPERATION_TIMEOUT;
 pub use membership::join::{JoinError, has_log, join, owner_of};
 pub use protocol::join_token::{JoinToken, JoinTokenError};

@@ -5,6 +5,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use anyhow::Context as _;
+use metrics_exporter_prometheus::PrometheusHandle;
 use tiercel_aggregator_config::{Config, CurrentConfig, SecretFiles, sync};
 use tiercel_api::{
     AgentCa, Api, Authenticator, ClusterKeys, FirstUser, StreamPermits, Token, add_first_user,
@@ -27,11 +28,12 @@ use crate::agents::{self, RULE_DRIFT_GRACE};
 use crate::dispatch::archives::{self, Archives};
 use crate::http_input::{self, HttpInput};
 use crate::ingest::{self, AlertSubmitter, CustomData, MemorySpool, Parser};
-use crate::metrics::Metrics;
+use crate::metrics::{Metrics, install_recorder};
 use crate::{backups, certificates, dispatch, health, history, watchdog};
 
 /// The parts of the node that all other parts use.
 struct Core {
+    recorder: PrometheusHandle,
     cluster: Cluster,
     history: Arc<History>,
     config: CurrentConfig,
@@ -163,6 +165,9 @@ impl Core {
         credentials: &Credentials,
         runtimes: &Runtimes,
     ) -> anyhow::Result<Self> {
+        // The recorder must exist before any component registers its metrics.
+        let recorder = install_recorder(runtimes.ingest.handle())?;
+
         let history = Arc::new(open_history(config)?);
         let cluster =
             start_cluster(settings, credentials, &history, runtimes.consensus.handle()).await?;
@@ -179,6 +184,7 @@ impl Core {
         let parser = Parser::new(config.clone()).with_custom_data(custom);
         let submitter = ingest::start(cluster.clone(), parser, Some(history.clone()));
         Ok(Self {
+            recorder,
             cluster,
             history,
             config,
@@ -308,12 +314,12 @@ impl Core {
         token: Option<Token>,
     ) -> HttpInput {
         let metrics = Metrics {
+            recorder: self.recorder.clone(),
             view: Arc::new(self.cluster.clone()),
             history: self.history.clone(),
             config: self.config.clone(),
             inputs: Arc::default(),
             spool: Some(spool.clone()),
-            submitter: Some(self.submitter.clone()),
             credentials: Some(credentials.clone()),
             cluster: Some(self.cluster.clone()),
             turn: Arc::default(),

@@ -5,6 +5,7 @@ use std::net::Ipv4Addr;
 use std::sync::Arc;
 use std::time::SystemTime;
 
+use metrics_exporter_prometheus::PrometheusHandle;
 use reqwest::{Certificate, Client, Identity, Response, StatusCode};
 use rustls::ServerConfig;
 use tiercel_alert::Alert;
@@ -28,6 +29,7 @@ struct TestServer {
     cluster: Arc<FakeCluster>,
     client: Client,
     inputs: Arc<InputStats>,
+    recorder: PrometheusHandle,
     _history: tempfile::TempDir,
 }
 
@@ -46,6 +48,7 @@ impl TestServer {
         let url = format!("{scheme}://{}", listener.local_addr().unwrap());
         let parser = Parser::new(Route::root("audit".into(), Vec::new())).with_custom_data(custom);
         let inputs = metrics.inputs.clone();
+        let recorder = metrics.recorder.clone();
         let input = HttpInput {
             spool: cluster.clone(),
             parser,
@@ -63,8 +66,18 @@ impl TestServer {
             cluster,
             client,
             inputs,
+            recorder,
             _history: directory,
         }
+    }
+
+    fn sample(&self, series: &str) -> u64 {
+        testing::sample(&self.recorder.render(), series)
+    }
+
+    fn rejected_alerts(&self, reason: &str) -> u64 {
+        let name = "tiercel_aggregator_http_input_alerts_rejected_total";
+        self.sample(&format!("{name}{{reason=\"{reason}\"}}"))
     }
 
     async fn post(&self, body: impl Into<reqwest::Body>) -> Response {
@@ -193,7 +206,7 @@ async fn senders_need_the_token() {
     assert_eq!(server.get("/healthz").await.0, StatusCode::OK);
 
     // Three posts and `/test` were rejected for their token, and two posts were stored.
-    assert_eq!(server.inputs.rejected_alerts()[0], ("token", 4));
+    assert_eq!(server.rejected_alerts("token"), 4);
     assert_eq!(server.cluster.taken.lock().unwrap().len(), 2);
 }
 
@@ -422,10 +435,9 @@ async fn rejected_alerts_are_reported() {
     assert_eq!(server.cluster.taken.lock().unwrap().len(), 2);
 
     // The counters by reason add up the table above and the broken line, which is a `json` error.
-    // The slice leaves out the reasons that this test does not concern, such as `token`.
     assert_eq!(
-        server.inputs.rejected_alerts()[1..5],
-        [("method", 0), ("body", 2), ("json", 2), ("alert", 2)]
+        ["method", "body", "json", "alert"].map(|reason| server.rejected_alerts(reason)),
+        [0, 2, 2, 2]
     );
 
     // The metrics count the text that was no JSON, and the broken line.
@@ -460,7 +472,10 @@ async fn alert_with_invalid_values_is_stored() {
         );
         assert_eq!(stored.field("b").unwrap().to_string(), "1");
     }
-    assert_eq!(server.inputs.corrected_alerts(), 6);
+    assert_eq!(
+        server.sample("tiercel_aggregator_http_input_alerts_corrected_total"),
+        6
+    );
 }
 
 #[tokio::test]

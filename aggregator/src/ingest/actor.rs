@@ -1,7 +1,6 @@
 //! The batcher as an actor: collects submitted batches, proposes them and returns the results.
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Instant;
 
 use actix::prelude::*;
@@ -14,8 +13,8 @@ use tokio::sync::oneshot;
 use super::batcher::{
     Batcher, FOLLOWING_IN_FLIGHT_MAX, LEADING_IN_FLIGHT_MAX, Submission, Urgency,
 };
+use super::metrics::IngestMetrics;
 use super::proposer::{Proposer, ReplyHandle};
-use super::stats::{Counts, add};
 use crate::progress;
 
 /// Limit for messages in the mailbox. The batcher limits the submitted bytes. When the mailbox is
@@ -44,7 +43,7 @@ struct Flush;
 pub(super) struct BatcherActor {
     batcher: Batcher<ReplyHandle>,
     proposer: Proposer,
-    counts: Arc<Counts>,
+    metrics: Arc<IngestMetrics>,
     history: Option<Arc<History>>,
     drains: Vec<oneshot::Sender<()>>,
     /// Whether a timer for [`Flush`] is set.
@@ -54,13 +53,13 @@ pub(super) struct BatcherActor {
 impl BatcherActor {
     pub(super) fn new(
         proposer: Proposer,
-        counts: Arc<Counts>,
+        metrics: Arc<IngestMetrics>,
         history: Option<Arc<History>>,
     ) -> Self {
         Self {
             batcher: Batcher::new(),
             proposer,
-            counts,
+            metrics,
             history,
             drains: Vec::new(),
             will_flush: false,
@@ -99,9 +98,9 @@ impl BatcherActor {
                 drain.send(()).ok();
             }
         }
-        self.counts
+        self.metrics
             .pending_bytes
-            .store(self.batcher.pending_bytes() as u64, Ordering::Relaxed);
+            .set(self.batcher.pending_bytes() as f64);
     }
 
     /// Proposes the submissions as one command, and tells the batcher when the proposal has ended.
@@ -111,13 +110,13 @@ impl BatcherActor {
         taken: Vec<Submission<ReplyHandle>>,
         ctx: &mut Context<Self>,
     ) {
-        add(&self.counts.proposals, 1);
-        let items = taken
+        self.metrics.proposals.increment(1);
+        let items: usize = taken
             .iter()
             .flat_map(|submission| &submission.batches)
             .map(|batch| batch.items.len())
             .sum();
-        add(&self.counts.proposed_items, items);
+        self.metrics.proposed_items.increment(items as u64);
 
         let mut proposal = Box::pin(self.proposer.clone().propose(taken));
         // The first poll submits the proposal, so proposals keep their order regardless of later

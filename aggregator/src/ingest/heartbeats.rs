@@ -5,6 +5,7 @@ use std::collections::btree_map::Entry;
 use std::net::{IpAddr, SocketAddr};
 use std::time::{Duration, Instant};
 
+use metrics::{Counter, counter};
 use parking_lot::Mutex;
 use tiercel_alert::Text;
 use tiercel_health::{Component, State};
@@ -48,7 +49,7 @@ struct PendingHeartbeats {
     heartbeats: BTreeMap<Text, LastHeartbeat>,
     /// When this node last reached a leader.
     reached_at: Instant,
-    dropped: u64,
+    dropped: Counter,
     uses: CertificateUses,
 }
 
@@ -66,7 +67,10 @@ impl HeartbeatBuffer {
         Self(Mutex::new(PendingHeartbeats {
             heartbeats: BTreeMap::new(),
             reached_at: now,
-            dropped: 0,
+            dropped: counter!(
+                description: "Heartbeats dropped by this node because too many waited for the leader.",
+                "tiercel_aggregator_ingest_heartbeats_dropped_total",
+            ),
             uses,
         }))
     }
@@ -119,11 +123,6 @@ impl HeartbeatBuffer {
     pub(super) fn is_cut_off(&self, now: Instant) -> bool {
         now.saturating_duration_since(self.0.lock().reached_at) >= CUT_OFF_AFTER
     }
-
-    /// Number of dropped heartbeats.
-    pub(super) fn dropped(&self) -> u64 {
-        self.0.lock().dropped
-    }
 }
 
 impl LastHeartbeat {
@@ -143,7 +142,7 @@ impl PendingHeartbeats {
                 known.insert(heartbeat);
             }
             Entry::Occupied(_) => {}
-            Entry::Vacant(_) if is_full => self.dropped += 1,
+            Entry::Vacant(_) if is_full => self.dropped.increment(1),
             Entry::Vacant(entry) => {
                 entry.insert(heartbeat);
             }

@@ -2,8 +2,8 @@
 //! once.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
 
+use metrics::{Counter, counter};
 use tiercel_aggregator_config::{CurrentConfig, SharedConfig};
 use tiercel_alert::{Alert, FieldValue, Text};
 use tiercel_proto::convert::ConvertError;
@@ -49,7 +49,7 @@ const REPORTED_HOSTNAME: &str = "tiercel.reported_hostname";
 pub struct Parser {
     config: CurrentConfig,
     custom: Arc<CustomData>,
-    replaced_hostnames: Arc<AtomicU64>,
+    replaced_hostnames: Counter,
 }
 
 impl Parser {
@@ -58,7 +58,10 @@ impl Parser {
         Self {
             config: config.into(),
             custom: Arc::default(),
-            replaced_hostnames: Arc::default(),
+            replaced_hostnames: counter!(
+                description: "Alerts received by this node whose host name was replaced by the name of their agent.",
+                "tiercel_aggregator_ingest_replaced_hostnames_total",
+            ),
         }
     }
 
@@ -72,11 +75,6 @@ impl Parser {
 
     pub(crate) fn custom_data(&self) -> &CustomData {
         &self.custom
-    }
-
-    /// Number of alerts whose host name was replaced by the name of their agent.
-    pub fn replaced_hostnames(&self) -> u64 {
-        self.replaced_hostnames.load(Ordering::Relaxed)
     }
 
     pub fn config(&self) -> &CurrentConfig {
@@ -185,8 +183,7 @@ impl Parser {
         let reported = std::mem::replace(&mut message.hostname, agent.to_string());
         if !reported.is_empty() {
             let is_other_host = !is_same_host(&reported, agent);
-            self.replaced_hostnames
-                .fetch_add(is_other_host.into(), Ordering::Relaxed);
+            self.replaced_hostnames.increment(is_other_host.into());
             let value = Some(v1::FieldValue::from(&FieldValue::Text(reported.into())));
             let field = v1::Field {
                 name: REPORTED_HOSTNAME.to_owned(),
@@ -225,6 +222,7 @@ mod tests {
     use tiercel_state::Route;
 
     use super::*;
+    use crate::metrics::build_recorder;
 
     #[test]
     fn alert_of_any_size_is_stored() {
@@ -302,6 +300,13 @@ mod tests {
 
     #[test]
     fn agent_reports_only_alerts_of_its_own_node() {
+        let recorder = build_recorder();
+        let _guard = metrics::set_default_local_recorder(&recorder);
+        let replaced = || {
+            let series = "tiercel_aggregator_ingest_replaced_hostnames_total";
+            testing::sample(&recorder.handle().render(), series)
+        };
+
         let route = Route::root("hook".into(), Vec::new());
         let parser = Parser::new(SharedConfig {
             honor_hostnames: vec!["kubernetes".into()],
@@ -313,7 +318,7 @@ mod tests {
         // name changes, the field must hold the reported name instead. If it `is_replaced` by that
         // of another host, that is counted.
         let check = |sender: Sender, reported: &str, hostname: &str, is_replaced: bool| {
-            let before = parser.replaced_hostnames();
+            let before = replaced();
             let mut alert = Alert::from_falco_json(&testing::falco_json(1, reported)).unwrap();
             alert
                 .fields
@@ -327,7 +332,7 @@ mod tests {
                 alert.field(REPORTED_HOSTNAME),
                 Some(&FieldValue::Text(field.into()))
             );
-            assert_eq!(parser.replaced_hostnames() - before, u64::from(is_replaced));
+            assert_eq!(replaced() - before, u64::from(is_replaced));
         };
 
         // The name of another host is replaced with the name of the agent.

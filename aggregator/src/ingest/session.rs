@@ -1,5 +1,6 @@
 //! The stream of one agent: batches are submitted as they arrive and answered in the same order.
 
+use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use futures::FutureExt as _;
@@ -23,7 +24,6 @@ use tracing::{debug, info, trace, warn};
 
 use super::admission::{Refusal, is_revoked};
 use super::bundles::BundleSync;
-use super::stats::add;
 use super::submit::AlertSubmitter;
 use super::{EarlierBatch, activity, heartbeats, rules, suspension};
 use crate::history::Peers;
@@ -129,7 +129,10 @@ impl Session {
         connection: Option<ConnectionEnd>,
         stop: CancellationToken,
     ) {
-        add(self.submitter.cluster.connected_agents(), 1);
+        self.submitter
+            .cluster
+            .connected_agents()
+            .fetch_add(1, Ordering::Relaxed);
         let bundles = BundleSync {
             cluster: self.submitter.cluster.clone(),
             agent: self.node.clone(),
@@ -144,7 +147,7 @@ impl Session {
         self.submitter
             .cluster
             .connected_agents()
-            .fetch_sub(1, std::sync::atomic::Ordering::Relaxed);
+            .fetch_sub(1, Ordering::Relaxed);
 
         match end {
             Ok(()) => info!(agent = &*self.node, "agent disconnected"),
@@ -452,22 +455,18 @@ struct Answer {
 }
 
 fn count(submitter: &AlertSubmitter, answer: &Answer) {
-    let counts = &submitter.counts;
-    match &answer.response.kind {
-        Some(v1::forward_response::Kind::Ack(_)) => add(&counts.acked, 1),
-        Some(
-            v1::forward_response::Kind::Retry(_)
-            | v1::forward_response::Kind::Members(_)
-            | v1::forward_response::Kind::SendRules(_)
-            | v1::forward_response::Kind::UseBundle(_)
-            | v1::forward_response::Kind::ActivityAck(_)
-            | v1::forward_response::Kind::Request(_),
-        )
-        | None => add(&counts.deferred, 1),
-    }
-    add(&counts.busy, usize::from(answer.busy));
-    add(&counts.unknown, usize::from(answer.unknown));
-    add(&counts.unconfirmed, usize::from(answer.unconfirmed));
+    let metrics = &submitter.metrics;
+    let outcome = if let Some(v1::forward_response::Kind::Ack(_)) = answer.response.kind {
+        &metrics.acked
+    } else if answer.busy {
+        &metrics.deferred_busy
+    } else if answer.unknown {
+        &metrics.deferred_unknown_outcome
+    } else {
+        &metrics.deferred_other
+    };
+    outcome.increment(1);
+    metrics.unconfirmed.increment(answer.unconfirmed.into());
 }
 
 impl Address {

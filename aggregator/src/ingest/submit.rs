@@ -15,10 +15,10 @@ use tokio::sync::{Semaphore, oneshot, watch};
 use super::actor::{BatcherActor, Drain, Submit};
 use super::earlier_run::Turns;
 use super::heartbeats::HeartbeatBuffer;
+use super::metrics::IngestMetrics;
 use super::parse::Parser;
 use super::proposer::{Proposer, ReplyHandle};
 use super::rules::RuleRequests;
-use super::stats::{Counts, IngestStats, add};
 use super::{activity, bundles};
 use crate::requests::AgentRequests;
 
@@ -28,7 +28,7 @@ pub struct AlertSubmitter {
     batcher: Addr<BatcherActor>,
     pub(super) cluster: Cluster,
     pub(super) parser: Arc<Parser>,
-    pub(super) counts: Arc<Counts>,
+    pub(super) metrics: Arc<IngestMetrics>,
     heartbeats: Arc<HeartbeatBuffer>,
     pub(super) rule_requests: RuleRequests,
     pub(super) bundle_permits: Arc<Semaphore>,
@@ -52,7 +52,7 @@ pub fn start_in(
     parser: Parser,
     history: Option<Arc<History>>,
 ) -> AlertSubmitter {
-    let counts = Arc::new(Counts::default());
+    let metrics = Arc::new(IngestMetrics::register());
     let heartbeats = Arc::new(HeartbeatBuffer::new(Instant::now()));
     let config = parser.config().clone();
 
@@ -60,7 +60,7 @@ pub fn start_in(
         cluster: cluster.clone(),
         config,
     };
-    let actor = BatcherActor::new(proposer, counts.clone(), history);
+    let actor = BatcherActor::new(proposer, metrics.clone(), history);
     let batcher = BatcherActor::start_in_arbiter(arbiter, |_| actor);
 
     AlertSubmitter {
@@ -68,7 +68,7 @@ pub fn start_in(
         agent_requests: AgentRequests::new(cluster.clone()),
         cluster,
         parser: Arc::new(parser),
-        counts,
+        metrics,
         heartbeats,
         rule_requests: RuleRequests::default(),
         bundle_permits: Arc::new(Semaphore::new(bundles::CHANGES_MAX)),
@@ -79,19 +79,6 @@ pub fn start_in(
 }
 
 impl AlertSubmitter {
-    /// Returns the statistics of this process.
-    pub fn stats(&self) -> IngestStats {
-        IngestStats {
-            streams: self
-                .cluster
-                .connected_agents()
-                .load(std::sync::atomic::Ordering::Relaxed),
-            heartbeats_dropped: self.heartbeats.dropped(),
-            replaced_hostnames: self.parser.replaced_hostnames(),
-            ..self.counts.stats()
-        }
-    }
-
     /// Heartbeats that the leader does not have yet.
     pub fn heartbeats(&self) -> &HeartbeatBuffer {
         &self.heartbeats
@@ -155,7 +142,7 @@ impl AlertSubmitter {
         batches: Vec<Batch>,
         forwarded: bool,
     ) -> impl Future<Output = Result<Admitted, ProposeError>> + Send + use<> {
-        add(&self.counts.batches, batches.len());
+        self.metrics.batches.increment(batches.len() as u64);
         let (answer, answered) = oneshot::channel();
         let submit = Submit {
             batches,

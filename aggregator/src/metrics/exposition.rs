@@ -7,6 +7,7 @@ use metrics_exporter_prometheus::LabelSet;
 use metrics_exporter_prometheus::formatting::{
     write_help_line, write_metric_line, write_type_line,
 };
+use metrics_util::storage::Histogram;
 
 /// Value of the `Content-Type` header.
 pub(crate) const CONTENT_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8";
@@ -112,22 +113,13 @@ impl Samples<'_> {
         self.write(None, labels, None, value);
     }
 
-    /// Writes a histogram: `at_most` contains the cumulative count for each bound, `count` the
-    /// total.
-    pub(super) fn histogram(
-        &mut self,
-        labels: Labels<'_>,
-        bounds: &[f64],
-        at_most: &[u64],
-        count: u64,
-        sum: f64,
-    ) {
-        for (bound, count) in bounds.iter().zip(at_most) {
+    pub(super) fn histogram(&mut self, labels: Labels<'_>, histogram: &Histogram) {
+        for (bound, count) in histogram.buckets() {
             self.write(Some("bucket"), labels, Some(&bound.to_string()), count);
         }
-        self.write(Some("bucket"), labels, Some("+Inf"), count);
-        self.write(Some("sum"), labels, None, sum);
-        self.write(Some("count"), labels, None, count);
+        self.write(Some("bucket"), labels, Some("+Inf"), histogram.count());
+        self.write(Some("sum"), labels, None, histogram.sum());
+        self.write(Some("count"), labels, None, histogram.count());
     }
 
     fn write(
@@ -173,12 +165,10 @@ mod tests {
         samples.sample(&[("path", "C:\\x \"y\"\nz"), ("empty", "")], 1);
 
         // Of three observations, one took at most 0.5 s, and two took at most 1 s.
-        let bounds = [0.5, 1.0];
-        let at_most = [1, 2];
-        let count = 3;
-        let sum = 7.25;
+        let mut took = Histogram::new(&[0.5, 1.0]).unwrap();
+        took.record_many(&[0.25, 1.0, 6.0]);
         let mut samples = exposition.family(histogram("took_seconds", "In time."));
-        samples.histogram(&[("receiver", "pager")], &bounds, &at_most, count, sum);
+        samples.histogram(&[("receiver", "pager")], &took);
 
         expect![[r#"
             # HELP plain Nothing special.

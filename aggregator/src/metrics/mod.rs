@@ -1,33 +1,43 @@
-//! `/metrics`. All values are read from their owners at scrape time.
+//! `/metrics`, which has two sources.
+//!
+//! Process-local counters and histograms use the `metrics` facade and are declared where they are
+//! recorded. The families in `names.rs` are read from their owners at scrape time: replicated state,
+//! values that the REST API or health checks also read, and series that can disappear.
 
 mod events;
 mod exposition;
 mod names;
+mod recorder;
 #[cfg(test)]
 mod tests;
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::{SystemTime, UNIX_EPOCH};
 
+use metrics_exporter_prometheus::PrometheusHandle;
 use tiercel_api::InputStats;
 use tiercel_tls::Credentials;
 
 pub(crate) use exposition::CONTENT_TYPE;
+pub use recorder::build_recorder;
+pub(crate) use recorder::install_recorder;
 
 use tiercel_aggregator_config::{ConfigStatus, CurrentConfig};
 use tiercel_api::{ClusterView, ReplicatedCounters};
 use tiercel_history::{History, HistoryStats};
-use tiercel_notify::{AttemptStats, LATENCY_BUCKETS_SECONDS, Receivers};
-use tiercel_raft::{Cluster, ClusterStatus, Health, Role, WRITE_BUCKETS_SECONDS};
+use tiercel_notify::Receivers;
+use tiercel_raft::{Cluster, ClusterStatus, Health, Role};
 use tiercel_state::{ArchiveProgress, FailureReason, UnixMillis};
 
-use crate::ingest::{AlertSubmitter, IngestStats, MemorySpool};
+use crate::ingest::MemorySpool;
 use exposition::Exposition;
 
 /// Sources of the metrics.
 #[derive(Clone)]
 pub struct Metrics {
+    /// Process-local counters and histograms.
+    pub recorder: PrometheusHandle,
     /// State and health of the cluster.
     pub view: Arc<dyn ClusterView>,
     pub history: Arc<History>,
@@ -37,8 +47,6 @@ pub struct Metrics {
     pub inputs: Arc<InputStats>,
     /// Alerts from the HTTP input that wait for the cluster.
     pub spool: Option<MemorySpool>,
-    /// Ingestion from agents.
-    pub submitter: Option<AlertSubmitter>,
     pub credentials: Option<Credentials>,
     /// Decides which member exports the counters that dashboards of Falco add up.
     pub cluster: Option<Cluster>,
@@ -87,15 +95,14 @@ impl Metrics {
         write_health(&mut exposition, &self.view.health());
         write_config(&mut exposition, &self.config.status());
         write_attempts(&mut exposition, &self.config.get().receivers);
-        write_attempts_by_kind(&mut exposition, &self.config.get().receivers);
         write_archives(&mut exposition, &self.config.get().receivers, &sums);
-        write_inputs(&mut exposition, &self.inputs);
 
         if let Some(spool) = &self.spool {
             exposition.single(names::INPUT_PENDING_BYTES, spool.pending_bytes());
         }
-        if let Some(submitter) = &self.submitter {
-            write_ingest(&mut exposition, &submitter.stats());
+        if let Some(cluster) = &self.cluster {
+            let streams = cluster.connected_agents().load(Ordering::Relaxed);
+            exposition.single(names::INGEST_STREAMS, streams);
         }
         write_history(&mut exposition, &history, series.len());
         if let Some(credentials) = &self.credentials {
@@ -106,7 +113,7 @@ impl Metrics {
                 credentials.rejections().totals(),
             );
         }
-        exposition.finish()
+        exposition.finish() + &self.recorder.render()
     }
 }
 
@@ -289,19 +296,7 @@ fn write_health(exposition: &mut Exposition, health: &Health) {
     }
 
     exposition.single(names::QUARANTINED, u8::from(health.quarantine.is_some()));
-    exposition.single(names::RAFT_LEADER_CHANGES, health.leader_changes);
-    exposition.single(names::RAFT_PROPOSALS_FAILED, health.proposals_failed);
     exposition.single(names::RAFT_LOG_BYTES, health.log_bytes);
-
-    let writes = &health.writes;
-    let mut took = exposition.family(names::RAFT_LOG_FSYNC);
-    took.histogram(
-        &[],
-        &WRITE_BUCKETS_SECONDS,
-        &writes.at_most,
-        writes.writes,
-        writes.seconds_total,
-    );
 
     write_peers(exposition, health);
 
@@ -383,55 +378,7 @@ fn write_attempts(exposition: &mut Exposition, receivers: &Receivers) {
 
     let mut took = exposition.family(names::LATENCY);
     for (name, notifier) in receivers.iter() {
-        let stats = notifier.stats();
-        let labels = [("receiver", name)];
-        took.histogram(
-            &labels,
-            &LATENCY_BUCKETS_SECONDS,
-            &stats.at_most,
-            stats.attempts(),
-            stats.seconds_total,
-        );
-    }
-}
-
-/// Writes the delivery attempts for each type of receiver, with the metric names of falcosidekick
-/// and Alertmanager.
-fn write_attempts_by_kind(exposition: &mut Exposition, receivers: &Receivers) {
-    let mut by_kind: BTreeMap<&str, AttemptStats> = BTreeMap::new();
-    for (name, notifier) in receivers.iter() {
-        by_kind
-            .entry(receivers.kind(name))
-            .or_default()
-            .add(&notifier.stats());
-    }
-
-    let mut outputs = exposition.family(names::SIDEKICK_OUTPUTS);
-    for (kind, stats) in &by_kind {
-        outputs.sample(&[("destination", kind), ("status", "ok")], stats.delivered);
-        outputs.sample(
-            &[("destination", kind), ("status", "error")],
-            stats.failed(),
-        );
-    }
-
-    let attempts = by_kind
-        .iter()
-        .map(|(kind, stats)| (*kind, stats.attempts()));
-    exposition.by_label(names::ALERTMANAGER_NOTIFICATIONS, "integration", attempts);
-    let failed = by_kind.iter().map(|(kind, stats)| (*kind, stats.failed()));
-    exposition.by_label(names::ALERTMANAGER_FAILED, "integration", failed);
-
-    let mut took = exposition.family(names::ALERTMANAGER_LATENCY);
-    for (kind, stats) in &by_kind {
-        let labels = [("integration", *kind)];
-        took.histogram(
-            &labels,
-            &LATENCY_BUCKETS_SECONDS,
-            &stats.at_most,
-            stats.attempts(),
-            stats.seconds_total,
-        );
+        took.histogram(&[("receiver", name)], &notifier.stats().latency_seconds);
     }
 }
 
@@ -462,47 +409,6 @@ fn write_archives(exposition: &mut Exposition, receivers: &Receivers, sums: &Rep
             progress(name).lag(sums.counters.accepted),
         );
     }
-}
-
-fn write_inputs(exposition: &mut Exposition, inputs: &InputStats) {
-    let mut samples = exposition.family(names::SIDEKICK_INPUTS);
-    samples.sample(
-        &[("source", "requests"), ("status", "accepted")],
-        inputs.accepted(),
-    );
-    samples.sample(
-        &[("source", "requests"), ("status", "rejected")],
-        inputs.rejected(),
-    );
-
-    exposition.by_label(names::INPUT_REJECTED, "reason", inputs.rejected_alerts());
-    exposition.single(names::INPUT_CORRECTED, inputs.corrected_alerts());
-}
-
-/// Writes the counters of this node for the batches that it receives and proposes.
-fn write_ingest(exposition: &mut Exposition, stats: &IngestStats) {
-    for (family, value) in [
-        (names::INGEST_STREAMS, stats.streams),
-        (names::INGEST_BATCHES, stats.batches),
-        (names::INGEST_PROPOSALS, stats.proposals),
-        (names::INGEST_PROPOSED, stats.proposed_items),
-        (names::INGEST_ACKED, stats.acked),
-        (names::INGEST_UNCONFIRMED, stats.unconfirmed),
-        (names::INGEST_PENDING_BYTES, stats.pending_bytes),
-        (names::INGEST_HEARTBEATS_DROPPED, stats.heartbeats_dropped),
-        (names::INGEST_REPLACED_HOSTNAMES, stats.replaced_hostnames),
-    ] {
-        exposition.single(family, value);
-    }
-
-    // `deferred` counts the deferred batches of all reasons, including `busy` and `unknown`.
-    let other = stats.deferred.saturating_sub(stats.busy + stats.unknown);
-    let deferred = [
-        ("busy", stats.busy),
-        ("unknown_outcome", stats.unknown),
-        ("other", other),
-    ];
-    exposition.by_label(names::INGEST_DEFERRED, "reason", deferred);
 }
 
 fn write_history(exposition: &mut Exposition, stats: &HistoryStats, series: usize) {
@@ -558,7 +464,10 @@ impl Metrics {
         history: Arc<History>,
         receivers: tiercel_notify::Receivers,
     ) -> Self {
+        let recorder = build_recorder();
+        let _guard = metrics::set_default_local_recorder(&recorder);
         Self {
+            recorder: recorder.handle(),
             view: cluster.clone(),
             history,
             config: tiercel_aggregator_config::SharedConfig {
@@ -568,7 +477,6 @@ impl Metrics {
             .into(),
             inputs: Arc::default(),
             spool: None,
-            submitter: None,
             credentials: None,
             cluster: None,
             turn: Arc::default(),

@@ -1,4 +1,4 @@
-//! All metrics of the aggregator.
+//! The metric families that are read at scrape time.
 
 use super::exposition::{Family, counter, gauge, histogram};
 
@@ -17,28 +17,12 @@ pub(super) const SIDEKICK_EVENTS: Family = counter(
     "falcosecurity_falcosidekick_falco_events_total",
     "Alerts by the labels of falcosidekick. Priority 8 is emergency, 1 is debug.",
 );
-pub(super) const SIDEKICK_INPUTS: Family = counter(
-    "falcosecurity_falcosidekick_inputs_total",
-    "Requests to the HTTP input of this node.",
-);
-pub(super) const INPUT_REJECTED: Family = counter(
-    "tiercel_aggregator_http_input_alerts_rejected_total",
-    "Alerts that the HTTP input of this node rejected, by reason. Falco does not send them again.",
-);
-pub(super) const INPUT_CORRECTED: Family = counter(
-    "tiercel_aggregator_http_input_alerts_corrected_total",
-    "Alerts from the HTTP input of this node with values that were not valid JSON.",
-);
 pub(super) const INPUT_PENDING_BYTES: Family = gauge(
     "tiercel_aggregator_http_input_pending_bytes",
     "Size of the alerts from the HTTP input of this node that wait for the cluster.",
 );
-pub(super) const SIDEKICK_OUTPUTS: Family = counter(
-    "falcosecurity_falcosidekick_outputs_total",
-    "Delivery attempts of this node by type of receiver.",
-);
 
-// These metrics have the names of Alertmanager. The label `integration` is the type of receiver.
+// These metrics have the names of Alertmanager.
 pub(super) const ALERTMANAGER_RECEIVED: Family = counter(
     "alertmanager_alerts_received_total",
     "Accepted alerts (replicated).",
@@ -46,18 +30,6 @@ pub(super) const ALERTMANAGER_RECEIVED: Family = counter(
 pub(super) const ALERTMANAGER_INVALID: Family = counter(
     "alertmanager_alerts_invalid_total",
     "Items that were no valid alerts (replicated).",
-);
-pub(super) const ALERTMANAGER_NOTIFICATIONS: Family = counter(
-    "alertmanager_notifications_total",
-    "Delivery attempts of this node by type of receiver.",
-);
-pub(super) const ALERTMANAGER_FAILED: Family = counter(
-    "alertmanager_notifications_failed_total",
-    "Failed delivery attempts of this node by type of receiver.",
-);
-pub(super) const ALERTMANAGER_LATENCY: Family = histogram(
-    "alertmanager_notification_latency_seconds",
-    "Duration of delivery attempts of this node by type of receiver.",
 );
 pub(super) const ALERTMANAGER_SILENCES: Family =
     gauge("alertmanager_silences", "Silences by state (replicated).");
@@ -229,42 +201,6 @@ pub(super) const INGEST_STREAMS: Family = gauge(
     "tiercel_aggregator_ingest_streams",
     "Agents connected to this node.",
 );
-pub(super) const INGEST_BATCHES: Family = counter(
-    "tiercel_aggregator_ingest_batches_total",
-    "Batches received by this node.",
-);
-pub(super) const INGEST_PROPOSALS: Family = counter(
-    "tiercel_aggregator_ingest_proposals_total",
-    "Proposals of this node. Each contains one or more batches and needs one fsync.",
-);
-pub(super) const INGEST_PROPOSED: Family = counter(
-    "tiercel_aggregator_ingest_proposed_items_total",
-    "Items in the proposals of this node.",
-);
-pub(super) const INGEST_ACKED: Family = counter(
-    "tiercel_aggregator_ingest_batches_acked_total",
-    "Batches acked by this node.",
-);
-pub(super) const INGEST_DEFERRED: Family = counter(
-    "tiercel_aggregator_ingest_batches_deferred_total",
-    "Batches deferred by this node. The agent retries them.",
-);
-pub(super) const INGEST_UNCONFIRMED: Family = counter(
-    "tiercel_aggregator_ingest_batches_unconfirmed_total",
-    "Batches of an earlier run of an agent that the history of this node could not confirm. Their alerts may be stored twice.",
-);
-pub(super) const INGEST_HEARTBEATS_DROPPED: Family = counter(
-    "tiercel_aggregator_ingest_heartbeats_dropped_total",
-    "Heartbeats dropped by this node because too many waited for the leader.",
-);
-pub(super) const INGEST_REPLACED_HOSTNAMES: Family = counter(
-    "tiercel_aggregator_ingest_replaced_hostnames_total",
-    "Alerts received by this node whose host name was replaced by the name of their agent.",
-);
-pub(super) const INGEST_PENDING_BYTES: Family = gauge(
-    "tiercel_aggregator_ingest_pending_bytes",
-    "Size of the alerts that wait for a proposal on this node.",
-);
 pub(super) const RAFT_ROLE: Family = gauge(
     "tiercel_aggregator_raft_role",
     "Role of this node: 1 for the current role, else 0.",
@@ -302,21 +238,9 @@ pub(super) const RAFT_MATCH_INDEX: Family = gauge(
     "tiercel_aggregator_raft_match_index",
     "Index of the last log entry replicated to each member. Absent on followers.",
 );
-pub(super) const RAFT_LEADER_CHANGES: Family = counter(
-    "tiercel_aggregator_raft_leader_changes_total",
-    "Leader changes seen by this node.",
-);
-pub(super) const RAFT_PROPOSALS_FAILED: Family = counter(
-    "tiercel_aggregator_raft_proposals_failed_total",
-    "Failed proposals of this leader.",
-);
 pub(super) const RAFT_LOG_BYTES: Family = gauge(
     "tiercel_aggregator_raft_log_size_bytes",
     "Size of the Raft log.",
-);
-pub(super) const RAFT_LOG_FSYNC: Family = histogram(
-    "tiercel_aggregator_raft_log_fsync_duration_seconds",
-    "Duration of fsync of the Raft log. Every ack to an agent waits for it.",
 );
 pub(super) const RAFT_PEER_REACHABLE: Family = gauge(
     "tiercel_aggregator_raft_peer_reachable",

@@ -4,9 +4,17 @@ use super::Metrics;
 use std::collections::BTreeSet;
 use std::time::{Duration, UNIX_EPOCH};
 
+use prost::Message as _;
+use tiercel_aggregator_config::SharedConfig;
+use tiercel_alert::Priority;
 use tiercel_api::testing::{self, FakeCluster};
+use tiercel_notify::Notifier as _;
+use tiercel_proto::{Sequence, v1};
+use tiercel_state::{
+    Notification, Route, Sender, StoredAlert, UnixMillis, direct_id, internal_alert,
+};
 
-use super::{Exposition, write_certificate};
+use super::{Exposition, build_recorder, write_certificate};
 
 fn rendered() -> String {
     let (directory, history) = testing::history(2);
@@ -79,13 +87,64 @@ fn cluster_state_is_exported() {
         &text,
         "tiercel_aggregator_raft_last_quorum_contact_seconds 0.25",
     );
-    check(&text, "tiercel_aggregator_raft_leader_changes_total 1");
     check(&text, "tiercel_aggregator_disk_free_bytes 60");
     check(&text, "tiercel_aggregator_history_alerts 2");
     check(
         &text,
         "tiercel_aggregator_notification_attempts_total{receiver=\"audit\",kind=\"file\",outcome=\"delivered\"} 0",
     );
+}
+
+fn notification() -> Notification {
+    let now = UnixMillis(1_795_430_000_000);
+    let alert = internal_alert("Test", Priority::Warning, "", now);
+    let body = v1::Alert::from(&alert).encode_to_vec();
+    let alert = StoredAlert::new(&alert, Sender::cluster(), body.into());
+    Notification::about(direct_id(&alert, Sequence(0)), &alert, "audit".into(), now).unwrap()
+}
+
+#[tokio::test]
+async fn attempts_start_at_zero_and_a_removed_receiver_leaves_no_series() {
+    let (directory, history) = testing::history(0);
+    let recorder = build_recorder();
+    let metrics = Metrics {
+        recorder: recorder.handle(),
+        ..Metrics::fake(&FakeCluster::new(), history, Default::default())
+    };
+    let use_receiver = |name: &str| {
+        let _guard = metrics::set_default_local_recorder(&recorder);
+        let path = directory.path().join("alerts.jsonl");
+        let path = path.display();
+        let yaml = format!("[{{name: {name}, mode: notify, file: {{path: {path}}}}}]");
+        metrics.config.set(SharedConfig {
+            receivers: testing::receivers(&yaml),
+            ..Route::root(name.into(), Vec::new()).into()
+        });
+    };
+    let by_kind = || {
+        [
+            r#"falcosecurity_falcosidekick_outputs_total{destination="file",status="ok"}"#,
+            r#"alertmanager_notifications_total{integration="file"}"#,
+            r#"alertmanager_notification_latency_seconds_bucket{integration="file",le="60"}"#,
+        ]
+        .map(|series| testing::sample(&metrics.render(true), series))
+    };
+    let by_receiver = r#"tiercel_aggregator_notification_latency_seconds_count{receiver="old"}"#;
+
+    use_receiver("old");
+    assert_eq!(by_kind(), [0; 3]);
+    assert_eq!(testing::sample(&metrics.render(true), by_receiver), 0);
+
+    // Counts survive a reload.
+    let config = metrics.config.get();
+    let notifier = config.notifier("old").unwrap();
+    notifier.deliver(&notification()).await.unwrap();
+    use_receiver("old");
+    assert_eq!(testing::sample(&metrics.render(true), by_receiver), 1);
+
+    use_receiver("new");
+    assert_eq!(by_kind(), [1; 3]);
+    assert!(!metrics.render(true).contains(r#"receiver="old""#));
 }
 
 #[test]
@@ -97,7 +156,10 @@ fn families_are_declared_once_and_samples_belong_to_them() {
         .collect();
     let unique: BTreeSet<&str> = declared.iter().copied().collect();
     assert_eq!(declared.len(), unique.len());
-    for line in text.lines().filter(|line| !line.starts_with('#')) {
+    for line in text
+        .lines()
+        .filter(|line| !line.is_empty() && !line.starts_with('#'))
+    {
         let name = line.split(['{', ' ']).next().unwrap();
         let family = ["_bucket", "_sum", "_count"]
             .iter()

@@ -1,5 +1,7 @@
 //! An agent returns from a power failure with fewer alerts of its earlier run than the cluster has.
 
+use tiercel_aggregator::metrics::build_recorder;
+use tiercel_api::testing::sample;
 use tiercel_raft::SnapshotTriggers;
 
 use crate::agent::{Agent, Answer};
@@ -10,6 +12,9 @@ use crate::bench::{Bench, run, wait_until};
 /// when it stored the twenty alerts. Returns the answer to the repeated alert, and the number of
 /// unconfirmed batches.
 async fn repeat_first_alert(had_history: bool) -> (Answer, u64) {
+    let recorder = build_recorder();
+    let _guard = metrics::set_default_local_recorder(&recorder);
+
     let mut bench = Bench::new(1).with_triggers(SnapshotTriggers {
         entries: 8,
         bytes: u64::MAX,
@@ -39,7 +44,8 @@ async fn repeat_first_alert(had_history: bool) -> (Answer, u64) {
     let mut agent = Agent::connect(&bench, 1, "web-1").await.unwrap();
     agent.last_sequence_of_run = Some(1);
     let answer = agent.send(1, &["Shell"]).await;
-    (answer, bench.node(1).submitter.stats().unconfirmed)
+    let unconfirmed = "tiercel_aggregator_ingest_batches_unconfirmed_total";
+    (answer, sample(&recorder.handle().render(), unconfirmed))
 }
 
 #[test]

@@ -4,8 +4,8 @@
 //! alert.
 
 use std::collections::VecDeque;
-use std::sync::atomic::{AtomicU64, Ordering};
 
+use metrics::{Counter, counter};
 use parking_lot::Mutex;
 use tiercel_alert::Text;
 use tiercel_state::UnixMillis;
@@ -14,19 +14,15 @@ use tiercel_state::UnixMillis;
 const REJECTIONS_MAX: usize = 20;
 
 /// Counts the requests to the HTTP input since this process has started.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub struct InputStats {
-    accepted: AtomicU64,
-    rejected: AtomicU64,
-    corrected_alerts: AtomicU64,
-    rejections: Mutex<Rejections>,
-}
-
-#[derive(Debug, Default)]
-struct Rejections {
-    alerts: [u64; RejectionReason::ALL.len()],
+    accepted: Counter,
+    rejected: Counter,
+    corrected_alerts: Counter,
+    /// Indexed by [`RejectionReason`].
+    rejected_alerts: [Counter; RejectionReason::ALL.len()],
     /// The latest rejections, newest first, each with its time and the address of its sender.
-    latest: VecDeque<(UnixMillis, Text, Rejection)>,
+    latest: Mutex<VecDeque<(UnixMillis, Text, Rejection)>>,
 }
 
 /// Why the HTTP input rejected an alert.
@@ -78,6 +74,36 @@ pub struct Rejection {
     pub alerts: u64,
 }
 
+impl Default for InputStats {
+    /// Registers the counters with the current metrics recorder.
+    fn default() -> Self {
+        let requests = |status: &'static str| {
+            counter!(
+                description: "Requests to the HTTP input of this node.",
+                "falcosecurity_falcosidekick_inputs_total",
+                "source" => "requests",
+                "status" => status,
+            )
+        };
+        Self {
+            accepted: requests("accepted"),
+            rejected: requests("rejected"),
+            corrected_alerts: counter!(
+                description: "Alerts from the HTTP input of this node with values that were not valid JSON.",
+                "tiercel_aggregator_http_input_alerts_corrected_total",
+            ),
+            rejected_alerts: RejectionReason::ALL.map(|reason| {
+                counter!(
+                    description: "Alerts that the HTTP input of this node rejected, by reason. Falco does not send them again.",
+                    "tiercel_aggregator_http_input_alerts_rejected_total",
+                    "reason" => reason.name(),
+                )
+            }),
+            latest: Mutex::default(),
+        }
+    }
+}
+
 impl InputStats {
     /// Counts a request. It is accepted if all its alerts were stored.
     pub fn count_request(&self, is_accepted: bool) {
@@ -86,47 +112,25 @@ impl InputStats {
         } else {
             &self.rejected
         };
-        count.fetch_add(1, Ordering::Relaxed);
+        count.increment(1);
     }
 
     /// Counts a rejection and keeps it for the REST API.
     pub fn reject(&self, at: UnixMillis, sender: &Text, rejection: Rejection) {
-        let mut rejections = self.rejections.lock();
-        rejections.alerts[rejection.reason as usize] += rejection.alerts;
-        rejections.latest.truncate(REJECTIONS_MAX - 1);
-        rejections
-            .latest
-            .push_front((at, sender.clone(), rejection));
+        self.rejected_alerts[rejection.reason as usize].increment(rejection.alerts);
+
+        let mut latest = self.latest.lock();
+        latest.truncate(REJECTIONS_MAX - 1);
+        latest.push_front((at, sender.clone(), rejection));
     }
 
     /// Counts an alert with values that were not valid JSON.
     pub fn count_corrected(&self) {
-        self.corrected_alerts.fetch_add(1, Ordering::Relaxed);
-    }
-
-    /// Alerts with values that were not valid JSON.
-    pub fn corrected_alerts(&self) -> u64 {
-        self.corrected_alerts.load(Ordering::Relaxed)
-    }
-
-    /// Accepted requests.
-    pub fn accepted(&self) -> u64 {
-        self.accepted.load(Ordering::Relaxed)
-    }
-
-    /// Rejected requests.
-    pub fn rejected(&self) -> u64 {
-        self.rejected.load(Ordering::Relaxed)
-    }
-
-    /// Rejected alerts by reason.
-    pub fn rejected_alerts(&self) -> [(&'static str, u64); RejectionReason::ALL.len()] {
-        let alerts = self.rejections.lock().alerts;
-        RejectionReason::ALL.map(|reason| (reason.name(), alerts[reason as usize]))
+        self.corrected_alerts.increment(1);
     }
 
     /// The latest rejections with their time and sender, newest first.
     pub fn latest_rejections(&self) -> Vec<(UnixMillis, Text, Rejection)> {
-        self.rejections.lock().latest.iter().cloned().collect()
+        self.latest.lock().iter().cloned().collect()
     }
 }

@@ -39,7 +39,7 @@ pub(crate) mod syslog;
 pub(crate) mod webhook;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use futures::future::BoxFuture;
@@ -49,11 +49,7 @@ use tiercel_alert::Text;
 use tiercel_state::Notification;
 
 use super::{Archive, DeliveryError, DeliveryGuarantee, Notifier, Receiver};
-
-/// Buckets of the latency histogram. Most services respond within a second; the largest time limit
-/// is one minute.
-pub const LATENCY_BUCKETS_SECONDS: [f64; 10] =
-    [0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 1.0, 5.0, 10.0, 60.0];
+use crate::attempts::{AttemptStats, KindMetrics};
 
 /// The receivers by name.
 #[derive(Debug, Default)]
@@ -89,6 +85,7 @@ impl Receivers {
             delivery,
             action_links,
             stats: Arc::default(),
+            kind_metrics: OnceLock::new(),
         };
         self.notifiers.insert(name, notifier);
     }
@@ -135,6 +132,16 @@ impl Receivers {
         }
     }
 
+    /// Starts exporting attempts by receiver kind, from zero for a new kind. Call this when the
+    /// receivers become active, so that validating a configuration creates no series.
+    pub fn register_metrics(&self) {
+        for (name, notifier) in &self.notifiers {
+            notifier
+                .kind_metrics
+                .get_or_init(|| KindMetrics::register(self.kind(name)));
+        }
+    }
+
     /// Returns a notifying receiver.
     pub fn get(&self, name: &str) -> Option<&InstrumentedNotifier> {
         self.notifiers.get(name)
@@ -159,58 +166,6 @@ impl Receivers {
     }
 }
 
-/// Statistics of the attempts of this process.
-#[derive(Debug, Clone, Copy, Default, PartialEq)]
-pub struct AttemptStats {
-    /// Successful attempts.
-    pub delivered: u64,
-    /// Attempts that failed, but a retry may succeed.
-    pub retryable: u64,
-    pub permanent: u64,
-    /// For each bound in [`LATENCY_BUCKETS_SECONDS`], the attempts that took at most that long.
-    pub at_most: [u64; LATENCY_BUCKETS_SECONDS.len()],
-    /// Sum of the durations.
-    pub seconds_total: f64,
-}
-
-impl AttemptStats {
-    /// Returns the number of attempts.
-    pub fn attempts(&self) -> u64 {
-        self.delivered + self.failed()
-    }
-
-    /// Returns the number of failed attempts.
-    pub fn failed(&self) -> u64 {
-        self.retryable + self.permanent
-    }
-
-    /// Adds the attempts of another receiver.
-    pub fn add(&mut self, other: &Self) {
-        self.delivered += other.delivered;
-        self.retryable += other.retryable;
-        self.permanent += other.permanent;
-        self.seconds_total += other.seconds_total;
-        self.at_most
-            .iter_mut()
-            .zip(other.at_most)
-            .for_each(|(count, others)| *count += others);
-    }
-
-    fn count(&mut self, delivered: &Result<Option<Text>, DeliveryError>, took: Duration) {
-        match delivered {
-            Ok(_) => self.delivered += 1,
-            Err(DeliveryError::Retryable { .. }) => self.retryable += 1,
-            Err(DeliveryError::Permanent { .. }) => self.permanent += 1,
-        }
-
-        let seconds = took.as_secs_f64();
-        self.seconds_total += seconds;
-        for (count, bound) in self.at_most.iter_mut().zip(LATENCY_BUCKETS_SECONDS) {
-            *count += u64::from(seconds <= bound);
-        }
-    }
-}
-
 /// A receiver with statistics.
 #[derive(Debug)]
 pub struct InstrumentedNotifier {
@@ -220,6 +175,8 @@ pub struct InstrumentedNotifier {
     /// Shared with the previous receiver of the same name, whose last attempts may still be in
     /// progress.
     stats: Arc<Mutex<AttemptStats>>,
+    /// Set by [`Receivers::register_metrics`].
+    kind_metrics: OnceLock<KindMetrics>,
 }
 
 impl InstrumentedNotifier {
@@ -246,7 +203,7 @@ impl InstrumentedNotifier {
 
     /// Returns the statistics.
     pub fn stats(&self) -> AttemptStats {
-        *self.stats.lock()
+        self.stats.lock().clone()
     }
 }
 
@@ -284,9 +241,11 @@ impl Notifier for InstrumentedNotifier {
                 .deliver(without_links.as_ref().unwrap_or(notification))
                 .await;
 
-            let mut stats = self.stats.lock();
-            stats.count(&delivered, started.elapsed());
-            drop(stats);
+            let (error, took) = (delivered.as_ref().err(), started.elapsed());
+            self.stats.lock().record(error, took);
+            if let Some(metrics) = self.kind_metrics.get() {
+                metrics.record(error, took);
+            }
             delivered
         })
     }
@@ -325,7 +284,7 @@ mod tests {
             (stats.delivered, stats.retryable, stats.permanent),
             (1, 1, 0)
         );
-        assert_eq!(stats.at_most.last(), Some(&2));
+        assert_eq!(stats.latency_seconds.buckets().last(), Some(&(60.0, 2)));
         assert!(receivers.get("pager").is_none());
     }
 }

@@ -2,7 +2,6 @@
 
 use std::error::Error;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use crate::cluster::config::SnapshotTriggers;
@@ -11,6 +10,7 @@ use crate::failure::{Failure, fail};
 use crate::log::LogStore;
 use crate::protocol::types::{NodeId, Raft, RaftMetrics};
 use crate::state_machine::SharedState;
+use metrics::Counter;
 use openraft::error::Fatal;
 use openraft::{AnyError, ChangeMembers};
 use ring::rand::{SecureRandom as _, SystemRandom};
@@ -30,19 +30,12 @@ const RETRY_PAUSE: Duration = Duration::from_millis(200);
 /// Pause between two purges, in which openraft can process other requests.
 const PURGE_PAUSE: Duration = Duration::from_millis(20);
 
-/// Counters since the process started.
-#[derive(Debug, Default)]
-pub(crate) struct Counts {
-    pub(crate) leader_changes: AtomicU64,
-    pub(crate) proposals_failed: AtomicU64,
-}
-
 /// Watches the metrics of openraft.
 pub(crate) struct LeadershipWatcher {
     pub(crate) raft: Raft,
     pub(crate) state: SharedState,
     pub(crate) failure: Arc<watch::Sender<Option<Failure>>>,
-    pub(crate) counts: Arc<Counts>,
+    pub(crate) leader_changes: Counter,
     /// Receives the log index of the last membership change.
     pub(crate) membership: watch::Sender<Option<u64>>,
     pub(crate) stop: CancellationToken,
@@ -75,7 +68,7 @@ impl LeadershipWatcher {
             let seen = metrics.borrow_and_update().clone();
             if seen.current_leader.is_some() && seen.current_leader != last_leader {
                 last_leader = seen.current_leader;
-                self.counts.leader_changes.fetch_add(1, Ordering::Relaxed);
+                self.leader_changes.increment(1);
             }
             self.poll(&seen, &leadership);
 

@@ -13,6 +13,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
+use metrics::{Counter, counter};
 use openraft::error::{ClientWriteError, RaftError};
 use parking_lot::Mutex;
 use tiercel_health::Components;
@@ -28,7 +29,7 @@ use uuid::Uuid;
 
 use crate::clock::{Clock, wall_clock};
 use crate::cluster::config::ClusterConfig;
-use crate::cluster::leadership::{Counts, LeadershipWatcher};
+use crate::cluster::leadership::LeadershipWatcher;
 use crate::cluster::status::{ClusterStatus, Leadership};
 use crate::disk::DiskTrend;
 use crate::failure::Failure;
@@ -66,7 +67,7 @@ pub(crate) struct Inner {
     pub(crate) credentials: Credentials,
     pub(crate) data: PathBuf,
     pub(crate) disk_trend: Arc<DiskTrend>,
-    pub(crate) counts: Arc<Counts>,
+    proposals_failed: Counter,
     connected_agents: AtomicU64,
     /// Members from `cluster.members`.
     pub(crate) founders: BTreeMap<NodeId, Member>,
@@ -117,14 +118,16 @@ impl Cluster {
         let (failure, failure_seen) = watch::channel(None);
         let failure = Arc::new(failure);
         let (membership, membership_seen) = watch::channel(None);
-        let counts = Arc::new(Counts::default());
         let state = peers.local_node.state.clone();
 
         let watcher = LeadershipWatcher {
             raft: raft.clone(),
             state: state.clone(),
             failure: failure.clone(),
-            counts: counts.clone(),
+            leader_changes: counter!(
+                description: "Leader changes seen by this node.",
+                "tiercel_aggregator_raft_leader_changes_total",
+            ),
             membership,
             stop: stop.clone(),
         };
@@ -141,7 +144,10 @@ impl Cluster {
             credentials: credentials.clone(),
             data: config.data.clone(),
             disk_trend: Arc::default(),
-            counts,
+            proposals_failed: counter!(
+                description: "Failed proposals of this leader.",
+                "tiercel_aggregator_raft_proposals_failed_total",
+            ),
             connected_agents: AtomicU64::new(0),
             founders: config.members.clone(),
             may_bootstrap: config.bootstrap,
@@ -409,10 +415,7 @@ impl Cluster {
         };
 
         if written.is_err() {
-            self.inner
-                .counts
-                .proposals_failed
-                .fetch_add(1, Ordering::Relaxed);
+            self.inner.proposals_failed.increment(1);
         }
         written
     }

@@ -8,12 +8,11 @@ mod state_difference;
 
 use crate::cluster::Cluster;
 use crate::disk::{DiskSpace, disk_space};
-use crate::log::{LOG_FILE, WriteStats};
+use crate::log::LOG_FILE;
 use crate::protocol::peer_info::BackupRecord;
 use crate::protocol::types::NodeId;
 use crate::transport::probe::PeerStatus;
 use std::collections::BTreeMap;
-use std::sync::atomic::Ordering;
 use tiercel_health::Component;
 use tiercel_state::{UnixMillis, rfc3339};
 
@@ -30,12 +29,6 @@ pub struct Health {
     pub log_bytes: u64,
     /// Why the node is quarantined, if it is.
     pub quarantine: Option<String>,
-    /// Statistics of writes to the log.
-    pub writes: WriteStats,
-    /// Number of leader changes since the process started.
-    pub leader_changes: u64,
-    /// Number of failed proposals since the process started.
-    pub proposals_failed: u64,
     /// State of the scheduled backups on the node; `None` without a schedule.
     pub backups: Option<BackupRecord>,
     /// Result of the last probe of each other member.
@@ -105,9 +98,6 @@ impl Cluster {
             log_bytes: std::fs::metadata(self.inner.data.join(LOG_FILE))
                 .map_or(0, |file| file.len()),
             quarantine: self.quarantine_reason().map(str::to_owned),
-            writes: self.inner.log.writes(),
-            leader_changes: self.inner.counts.leader_changes.load(Ordering::Relaxed),
-            proposals_failed: self.inner.counts.proposals_failed.load(Ordering::Relaxed),
             backups: self.own_backups(),
             peers: self.peer_statuses(),
             components: self.components().all(),

@@ -19,5 +19,6 @@ pub use store::LogStore;
 pub(crate) use store::{assign_log, log_owner, renew_log};
 pub use tables::LogOwner;
 pub(crate) use write_marker::path_of as marker_path;
-pub use write_stats::{WRITE_BUCKETS_SECONDS, WriteStats};
+pub use write_stats::WRITE_BUCKETS_SECONDS;
+pub(crate) use write_stats::WriteStats;
 pub use writer::Writer;

@@ -108,7 +108,7 @@ impl LogStore {
         let tail = Arc::new(Mutex::new(tail));
 
         let (sender, jobs) = sync_channel(JOBS_WAITING_MAX);
-        let writes = Arc::new(WriteRecorder::default());
+        let writes = Arc::new(WriteRecorder::register());
         let writer = Writer::new(path, tables.clone(), tail.clone(), jobs, writes.clone());
 
         let store = Self {

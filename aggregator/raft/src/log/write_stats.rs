@@ -3,6 +3,7 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
+use metrics::{Histogram, histogram};
 use parking_lot::Mutex;
 
 use crate::protocol::peer_info::FsyncTimes;
@@ -18,32 +19,43 @@ const RECENT_MAX: usize = 1024;
 
 /// Statistics of all log writes since the process started.
 #[derive(Debug, Clone, Copy, Default, PartialEq)]
-pub struct WriteStats {
-    /// Number of writes that took at most as long as each of [`WRITE_BUCKETS_SECONDS`].
-    pub at_most: [u64; WRITE_BUCKETS_SECONDS.len()],
+pub(crate) struct WriteStats {
     /// Number of writes.
-    pub writes: u64,
+    pub(crate) writes: u64,
     /// Total duration of the writes in seconds.
-    pub seconds_total: f64,
+    pub(crate) seconds_total: f64,
     /// Median duration of the recent writes.
-    pub p50: Duration,
+    pub(crate) p50: Duration,
     /// 99th percentile of the duration of the recent writes.
-    pub p99: Duration,
+    pub(crate) p99: Duration,
 }
 
 /// Collects the statistics while the log writer runs, and keeps the durations of the recent writes.
-#[derive(Debug, Default)]
-pub(crate) struct WriteRecorder(Mutex<(WriteStats, VecDeque<Duration>)>);
+#[derive(Debug)]
+pub(crate) struct WriteRecorder {
+    histogram: Histogram,
+    /// Totals and recent durations for health checks, which cannot read the histogram.
+    counted: Mutex<(WriteStats, VecDeque<Duration>)>,
+}
 
 impl WriteRecorder {
+    pub(super) fn register() -> Self {
+        Self {
+            histogram: histogram!(
+                description: "Duration of fsync of the Raft log. Every ack to an agent waits for it.",
+                "tiercel_aggregator_raft_log_fsync_duration_seconds",
+            ),
+            counted: Mutex::default(),
+        }
+    }
+
     pub(super) fn count(&self, took: Duration) {
-        let mut counted = self.0.lock();
+        self.histogram.record(took);
+
+        let mut counted = self.counted.lock();
         let (stats, recent) = &mut *counted;
         stats.writes += 1;
         stats.seconds_total += took.as_secs_f64();
-        for (count, bound) in stats.at_most.iter_mut().zip(WRITE_BUCKETS_SECONDS) {
-            *count += u64::from(took.as_secs_f64() <= bound);
-        }
 
         if recent.len() == RECENT_MAX {
             recent.pop_front();
@@ -52,7 +64,7 @@ impl WriteRecorder {
     }
 
     pub(crate) fn stats(&self) -> WriteStats {
-        let (stats, recent) = self.0.lock().clone();
+        let (stats, recent) = self.counted.lock().clone();
         let mut recent = Vec::from(recent);
         recent.sort_unstable();
         WriteStats {
@@ -87,7 +99,7 @@ mod tests {
 
     #[test]
     fn quantiles_are_those_of_the_last_writes() {
-        let writes = WriteRecorder::default();
+        let writes = WriteRecorder::register();
         assert_eq!(writes.stats().p99, Duration::ZERO);
         (0..2_000).for_each(|_| writes.count(Duration::from_secs(2)));
         (1..=1024).for_each(|number| writes.count(Duration::from_micros(number)));
@@ -96,9 +108,6 @@ mod tests {
             (stats.p50, stats.p99),
             (Duration::from_micros(513), Duration::from_micros(1014))
         );
-        assert_eq!(
-            (stats.writes, stats.at_most[0], stats.at_most[11]),
-            (3_024, 500, 1_024)
-        );
+        assert_eq!(stats.writes, 3_024);
     }
 }
