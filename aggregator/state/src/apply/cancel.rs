@@ -6,7 +6,7 @@ use std::sync::Arc;
 use tiercel_alert::Text;
 use tiercel_proto::AlertId;
 
-use crate::delivery::digest::{Digest, Entry, Kind, Removed};
+use crate::delivery::digest::{Digest, DigestEntry, Kind, Removed};
 use crate::suppress::silences::Silences;
 use crate::triage::incidents::Incidents;
 use crate::{Audience, Effect, NotificationId, State, UnixMillis};
@@ -82,7 +82,7 @@ impl State {
                 .incident
                 .and_then(|incident| self.incidents.finding_mut(incident, entry.fingerprint));
             if let Some(finding) = finding {
-                finding.remove_mark(receiver);
+                finding.clear_notification(receiver);
             }
         }
 
@@ -106,7 +106,7 @@ impl State {
             };
 
             let is_resolved =
-                |entry: &Entry| entry.incident.is_some_and(|id| resolved.contains(&id));
+                |entry: &DigestEntry| entry.incident.is_some_and(|id| resolved.contains(&id));
             self.counters.routed_cancelled += waiting.remove(is_resolved, |_| false).len();
 
             // Counted findings can be cancelled only all together.
@@ -126,7 +126,7 @@ fn remove_silenced(
 ) -> Removed {
     // A finding is represented by one of its alerts. If it has had later ones, possibly on other
     // hosts, a silence for the host of that alert must not cancel it.
-    let has_other_hosts = |entry: &Entry| {
+    let has_other_hosts = |entry: &DigestEntry| {
         let incident = entry.incident.and_then(|id| incidents.get(id));
         entry.can_span_hosts
             && incident.is_none_or(|incident| {

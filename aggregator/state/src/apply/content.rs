@@ -7,8 +7,8 @@ use tiercel_alert::{SpreadKey, Text};
 use uuid::Uuid;
 
 use crate::delivery::conversation::{Message, SubjectKey};
-use crate::delivery::digest::{Digest, Entry};
-use crate::delivery::outbox::{Purpose, Row};
+use crate::delivery::digest::{Digest, DigestEntry};
+use crate::delivery::outbox::{OutboxEntry, Purpose};
 use crate::{
     Content, DecodeAlertError, Finding, FindingGroup, FindingSpread, HostAlerts, IncidentThread,
     Notification, NotificationEvent, NotificationId, RateLimitSummary, State, decode_alert,
@@ -26,7 +26,7 @@ impl State {
     fn build_notification(
         &self,
         id: NotificationId,
-        row: &Row,
+        row: &OutboxEntry,
     ) -> Result<Notification, DecodeAlertError> {
         let message = self.conversations.message(&row.receiver, row.message);
         let known = message.and_then(|message| message.reference.clone());
@@ -81,7 +81,7 @@ impl State {
     /// Describes the thread of a notification about a row of the queue.
     fn thread_of(
         &self,
-        row: &Row,
+        row: &OutboxEntry,
         message: Option<&Message>,
     ) -> Result<Option<IncidentThread>, DecodeAlertError> {
         let SubjectKey::Row(key) = row.subject.key else {
@@ -114,7 +114,7 @@ impl State {
         }))
     }
 
-    fn content(&self, row: &Row) -> Result<Content, DecodeAlertError> {
+    fn content(&self, row: &OutboxEntry) -> Result<Content, DecodeAlertError> {
         let digest = &*row.digest;
         if let SubjectKey::Limit(rule) = &row.subject.key {
             return Ok(Content::RateLimitSummary(summary(rule, digest)?));
@@ -163,7 +163,7 @@ impl State {
         Ok(spreads)
     }
 
-    fn finding(&self, entry: &Entry) -> Result<Finding, DecodeAlertError> {
+    fn finding(&self, entry: &DigestEntry) -> Result<Finding, DecodeAlertError> {
         let finding = entry
             .incident
             .and_then(|incident| self.incidents.finding(incident, entry.fingerprint));

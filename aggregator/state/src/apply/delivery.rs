@@ -9,7 +9,7 @@ use tiercel_proto::AlertId;
 
 use crate::delivery::dead_letters::DeadLetter;
 use crate::delivery::digest::Digest;
-use crate::delivery::outbox::{DeliveryState, Purpose, Row};
+use crate::delivery::outbox::{DeliveryState, OutboxEntry, Purpose};
 use crate::{
     AttemptResult, Completion, Effect, FailureReason, NotificationId, Owner, State, UnixMillis,
     UserActionError,
@@ -98,7 +98,7 @@ impl NotificationState {
 }
 
 impl NotificationInfo {
-    fn of(id: NotificationId, row: &Row, failed: Option<&DeadLetter>) -> Self {
+    fn of(id: NotificationId, row: &OutboxEntry, failed: Option<&DeadLetter>) -> Self {
         let (state, at, error) = match (failed, &row.delivery) {
             (Some(letter), _) => (
                 NotificationState::Failed,
@@ -239,7 +239,7 @@ impl State {
         waiting.chain(rows.map(|row| (&*row.digest, &row.receiver)))
     }
 
-    fn undelivered_rows(&self) -> impl Iterator<Item = &Row> {
+    fn undelivered_rows(&self) -> impl Iterator<Item = &OutboxEntry> {
         let pending = self.outbox.iter().map(|(_, row)| row);
         let failed = self.dead_letters.iter().map(|(_, letter)| &letter.row);
         pending.chain(failed).filter(|row| !row.is_update())
@@ -424,7 +424,7 @@ impl State {
     pub(super) fn dead_letter(
         &mut self,
         id: NotificationId,
-        mut row: Row,
+        mut row: OutboxEntry,
         reason: FailureReason,
         error: Text,
     ) {
@@ -502,7 +502,7 @@ impl State {
         effects: &mut Vec<Effect>,
     ) -> Result<usize, UserActionError> {
         let now = self.now;
-        let is_pending = |row: &Row| row.receiver == *receiver && !row.is_claimed();
+        let is_pending = |row: &OutboxEntry| row.receiver == *receiver && !row.is_claimed();
         let ids: Vec<_> = self
             .outbox
             .iter()
@@ -560,7 +560,7 @@ impl State {
     }
 }
 
-impl Row {
+impl OutboxEntry {
     fn is_claimed_by(&self, attempt: u32, claimant: Owner) -> bool {
         matches!(self.delivery, DeliveryState::Claimed { owner, .. } if owner == claimant && self.attempts == attempt)
     }

@@ -8,7 +8,7 @@ use tiercel_alert::{Fingerprint, Text};
 
 use crate::collections::persistent_map::PersistentMap;
 use crate::delivery::conversation::SubjectKey;
-use crate::delivery::outbox::Row;
+use crate::delivery::outbox::OutboxEntry;
 use crate::policy::summarises;
 use crate::{NotificationId, State, UnixMillis};
 
@@ -74,7 +74,7 @@ pub(crate) enum Covered {
 }
 
 impl LoggedNotification {
-    fn of(row: &Row) -> Self {
+    fn of(row: &OutboxEntry) -> Self {
         let subject = if let SubjectKey::Limit(rule) = &row.subject.key {
             Covered::Rule(rule.clone())
         } else {
@@ -114,7 +114,7 @@ impl DeliveryLog {
     /// Logs the start of an attempt to deliver a notification. The entry gets the current content
     /// of the notification, and keeps its earlier attempts. The oldest attempts and notifications
     /// are evicted at their limits.
-    pub(super) fn begin(&mut self, id: NotificationId, row: &Row, now: UnixMillis) {
+    pub(super) fn begin(&mut self, id: NotificationId, row: &OutboxEntry, now: UnixMillis) {
         let attempts = self
             .by_id
             .get_mut(id)

@@ -98,11 +98,11 @@ impl State {
         policy: &Policy,
     ) -> Option<UnixMillis> {
         let finding = self.incidents.finding(incident, alert.fingerprint)?;
-        let marks = alert
+        let logged = alert
             .targets
             .iter()
-            .filter_map(|target| finding.mark_of(&target.receiver));
+            .filter_map(|target| finding.last_notification(&target.receiver));
         let window_end = finding.reported?.at.plus_ms(policy.dedup_window_ms);
-        Some(marks.map(|mark| mark.until).min().unwrap_or(window_end))
+        Some(logged.map(|entry| entry.until).min().unwrap_or(window_end))
     }
 }

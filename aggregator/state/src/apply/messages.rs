@@ -9,7 +9,7 @@ use tiercel_proto::AlertId;
 use crate::delivery::conversation::{Message, Update};
 use crate::delivery::conversations::Timer;
 use crate::delivery::digest::INCIDENTS_MAX;
-use crate::delivery::outbox::{Purpose, Row};
+use crate::delivery::outbox::{OutboxEntry, Purpose};
 use crate::triage::incident::RULES_MAX;
 use crate::{
     Effect, IncidentEvent, IncidentStatus, MessageKey, NotificationEvent, NotificationId, State,
@@ -18,7 +18,7 @@ use crate::{
 impl State {
     /// Records the message that a notification is going to post. Rate-limit summaries and the
     /// watchdog follow no incident, and need no record.
-    pub(super) fn begin_message(&mut self, id: NotificationId, row: &Row) {
+    pub(super) fn begin_message(&mut self, id: NotificationId, row: &OutboxEntry) {
         if row.digest.incidents.is_empty() {
             return;
         }
@@ -50,7 +50,7 @@ impl State {
     pub(super) fn record_delivery(
         &mut self,
         id: NotificationId,
-        row: &Row,
+        row: &OutboxEntry,
         reference: Option<Text>,
     ) {
         if let Purpose::Update { event, .. } = &row.purpose {
@@ -188,7 +188,7 @@ impl State {
             event: NotificationEvent::of(incident),
             is_new_status: update == Update::Status,
         };
-        let row = Row::new(
+        let row = OutboxEntry::new(
             receiver,
             Arc::clone(&message.subject),
             message.owner.clone(),

@@ -8,10 +8,10 @@ use tiercel_proto::AlertId;
 
 use crate::delivery::conversation::{Conversation, Subject, SubjectKey};
 use crate::delivery::conversations::{RECORD_BYTES, Timer};
-use crate::delivery::digest::{Added, Digest, Entry};
+use crate::delivery::digest::{Added, Digest, DigestEntry};
 use crate::policy::OTHER_RULES;
 use crate::suppress::rate_limits::RateLimited;
-use crate::triage::finding::{Finding, Mark, Reported};
+use crate::triage::finding::{Finding, NotificationLogEntry, Reported};
 use crate::triage::incident::Novelty;
 use crate::triage::incidents::TriagedAlert;
 use crate::{AlertOutcome, Audience, Effect, Incident, Policy, State, StoredAlert, Target};
@@ -96,7 +96,7 @@ impl State {
         let finding = incident.finding(alert.fingerprint)?;
 
         // Deduplicate.
-        let last = finding.mark_of(receiver);
+        let last = finding.last_notification(receiver);
         let is_known =
             last.is_some_and(|last| last.covers(alert.priority, self.now, self.cancellations));
         let has_spread = is_known && has_spread(triaged, incident, target.audience);
@@ -106,7 +106,7 @@ impl State {
 
         // Describe the finding for this receiver.
         let number = finding.alerts;
-        let mut entry = Entry::new(triaged.id, alert, self.now);
+        let mut entry = DigestEntry::new(triaged.id, alert, self.now);
         entry.incident = Some(incident.id);
         entry.number = number;
         entry.suppressed = last.map_or(0, |last| number - last.number - 1);
@@ -141,7 +141,12 @@ impl State {
     }
 
     /// Chooses an action without regard to rate limits.
-    fn choose_action(&mut self, receiver: &Text, subject: &SubjectKey, entry: &Entry) -> Action {
+    fn choose_action(
+        &mut self,
+        receiver: &Text,
+        subject: &SubjectKey,
+        entry: &DigestEntry,
+    ) -> Action {
         if !self.make_room_for(receiver, entry) {
             return Action::OverQuota;
         }
@@ -160,7 +165,7 @@ impl State {
     }
 
     /// Returns whether the entry's sender is within its quota, after a sweep if necessary.
-    fn make_room_for(&mut self, receiver: &Text, entry: &Entry) -> bool {
+    fn make_room_for(&mut self, receiver: &Text, entry: &DigestEntry) -> bool {
         let sender = entry.originator();
         if self.conversations.has_room(receiver, &sender) {
             return true;
@@ -185,7 +190,7 @@ impl State {
         action: Action,
         receiver: &Text,
         subject: Subject,
-        entry: Entry,
+        entry: DigestEntry,
         policy: &Policy,
         effects: &mut Vec<Effect>,
     ) -> bool {
@@ -226,7 +231,7 @@ impl State {
         &mut self,
         receiver: &Text,
         subject: Subject,
-        entry: Entry,
+        entry: DigestEntry,
         effects: &mut Vec<Effect>,
     ) {
         let key = subject.key.clone();
@@ -246,7 +251,7 @@ impl State {
         &mut self,
         receiver: &Text,
         subject: Subject,
-        entry: Entry,
+        entry: DigestEntry,
         is_due_now: bool,
         effects: &mut Vec<Effect>,
     ) -> Added {
@@ -266,7 +271,7 @@ impl State {
     fn add_to_summary(
         &mut self,
         receiver: &Text,
-        entry: Entry,
+        entry: DigestEntry,
         limited: RateLimited,
         policy: &Policy,
     ) {
@@ -293,7 +298,7 @@ impl State {
         &mut self,
         receiver: &Text,
         subject: Subject,
-        entry: &Entry,
+        entry: &DigestEntry,
         is_due_now: bool,
     ) -> &mut Digest {
         let now = self.now;
@@ -324,7 +329,7 @@ impl State {
         &mut self,
         receiver: &Text,
         subject: Subject,
-        entry: &Entry,
+        entry: &DigestEntry,
     ) -> &mut Conversation {
         let now = self.now;
         let subject = Arc::new(subject);
@@ -345,7 +350,7 @@ impl State {
         conversation
     }
 
-    fn charge(&mut self, receiver: &Text, entry: &Entry, further_bytes: usize) {
+    fn charge(&mut self, receiver: &Text, entry: &DigestEntry, further_bytes: usize) {
         let shares = &mut self.conversations.receiver_mut(receiver).shares;
         shares.charge(&entry.originator(), entry.bytes() + further_bytes);
     }
@@ -360,7 +365,7 @@ impl State {
         dedup_ms: u64,
         is_named: bool,
     ) {
-        let logged = Mark {
+        let logged = NotificationLogEntry {
             receiver: receiver.clone(),
             priority: triaged.alert.priority,
             until: self.now.plus_ms(dedup_ms),
@@ -368,7 +373,7 @@ impl State {
             cancellations: (!is_named).then_some(self.cancellations),
         };
         if let Some(finding) = self.finding_mut(triaged) {
-            finding.set_mark(logged);
+            finding.log_notification(logged);
         }
 
         if !is_named {

@@ -9,8 +9,8 @@ use crate::delivery::conversation::{
     Conversation, ConversationView, Message, Subject, SubjectKey, Update,
 };
 use crate::delivery::conversations::Timer;
-use crate::delivery::digest::{Digest, Entry};
-use crate::delivery::outbox::{Purpose, Row};
+use crate::delivery::digest::{Digest, DigestEntry};
+use crate::delivery::outbox::{OutboxEntry, Purpose};
 use crate::{Effect, MessageKey, NotificationId, State, StoredAlert, direct_id};
 
 /// Findings that are due but wait for a pending notification are sent when that one has ended. In
@@ -50,7 +50,11 @@ impl State {
     }
 
     fn has_arrived_or_will(&self, message: &Message) -> bool {
-        message.is_delivered || self.outbox.get(message.post).is_some_and(Row::is_awaited)
+        message.is_delivered
+            || self
+                .outbox
+                .get(message.post)
+                .is_some_and(OutboxEntry::is_awaited)
     }
 
     /// Returns the notification for which the further findings of a conversation wait.
@@ -58,7 +62,7 @@ impl State {
         &self,
         receiver: &Text,
         subject: &SubjectKey,
-    ) -> Option<&Row> {
+    ) -> Option<&OutboxEntry> {
         let last = self.conversations.get(receiver, subject)?.last?;
         self.outbox.get(last).filter(|row| row.is_awaited())
     }
@@ -165,7 +169,7 @@ impl State {
     ) -> Option<MessageKey> {
         let conversation = self.conversations.get(receiver, key)?;
         let subject = Arc::clone(&conversation.subject);
-        let first_sender = digest.named().next().map(Entry::originator);
+        let first_sender = digest.named().next().map(DigestEntry::originator);
         let owner = first_sender.unwrap_or_else(|| conversation.owner.clone());
 
         let find_message = |key| {
@@ -176,7 +180,7 @@ impl State {
         let (purpose, message) = view.choose_message(&subject, &digest, find_message);
 
         let digest = Arc::new(digest);
-        let row = Row::new(
+        let row = OutboxEntry::new(
             receiver,
             subject,
             owner,
@@ -196,7 +200,7 @@ impl State {
     /// Turns a pending reply into a new message if the message that it continues has not arrived.
     /// That message may have been cancelled or rejected while the reply waited for it.
     pub(super) fn post_orphaned_reply(&mut self, id: NotificationId) {
-        let is_orphaned = |row: &&Row| {
+        let is_orphaned = |row: &&OutboxEntry| {
             let message = self.conversations.message(&row.receiver, row.message);
             row.purpose == Purpose::Reply && message.is_none_or(|message| !message.is_delivered)
         };
@@ -206,7 +210,7 @@ impl State {
 
         // The post needs a key of its own, because a rejected message may still arrive later.
         let missing_message = reply.message;
-        let post = Row {
+        let post = OutboxEntry {
             purpose: Purpose::Post,
             message: reply.subject.message_key(&reply.digest),
             ..reply.clone()
@@ -222,7 +226,11 @@ impl State {
         self.outbox.update(id, |row| *row = post);
     }
 
-    pub(super) fn enqueue(&mut self, row: Row, effects: &mut Vec<Effect>) -> NotificationId {
+    pub(super) fn enqueue(
+        &mut self,
+        row: OutboxEntry,
+        effects: &mut Vec<Effect>,
+    ) -> NotificationId {
         self.counters.notifications += 1;
         effects.push(Effect::NotificationPending {
             receiver: row.receiver.clone(),
@@ -233,7 +241,7 @@ impl State {
     /// Sends what has waited for the notification `row`, which holds up nothing any more: later
     /// notifications about its message, the waiting findings of its conversation, and an update of
     /// the status.
-    pub(crate) fn continue_after(&mut self, row: &Row, effects: &mut Vec<Effect>) {
+    pub(crate) fn continue_after(&mut self, row: &OutboxEntry, effects: &mut Vec<Effect>) {
         if self.outbox.has_rows_about(&row.receiver, row.message) {
             effects.push(Effect::NotificationPending {
                 receiver: row.receiver.clone(),
@@ -247,7 +255,7 @@ impl State {
     /// Enqueues a watchdog notification. It is no alert, so it is not counted as one. A watchdog that
     /// is still pending is replaced by the new one.
     pub(super) fn send_watchdog(&mut self, alert: &StoredAlert, effects: &mut Vec<Effect>) {
-        let entry = Entry::new(direct_id(alert, Sequence(0)), alert, self.now);
+        let entry = DigestEntry::new(direct_id(alert, Sequence(0)), alert, self.now);
         let subject = Arc::new(Subject::activity(&entry, 0));
         let message = MessageKey(entry.fingerprint.0);
         let digest = Arc::new(Digest::of(entry));
@@ -265,7 +273,7 @@ impl State {
                 self.outbox
                     .update(id, |row| row.digest = Arc::clone(&digest));
             } else {
-                let row = Row::new(
+                let row = OutboxEntry::new(
                     &target.receiver,
                     Arc::clone(&subject),
                     alert.originator(),

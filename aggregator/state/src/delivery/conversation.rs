@@ -19,7 +19,7 @@ use serde::{Deserialize, Serialize};
 use tiercel_alert::{Priority, RowKey, SpreadKey, Text};
 use tiercel_proto::AlertId;
 
-use super::digest::{Digest, Entry};
+use super::digest::{Digest, DigestEntry};
 use super::outbox::Purpose;
 use crate::keys::hash_texts;
 use crate::triage::incidents::Incidents;
@@ -131,7 +131,12 @@ pub(crate) enum Update {
 
 impl Subject {
     /// Returns the subject under which a receiver gets a finding. `row` is the incident's queue row.
-    pub(crate) fn for_target(target: &Target, row: RowKey, entry: &Entry, policy: &Policy) -> Self {
+    pub(crate) fn for_target(
+        target: &Target,
+        row: RowKey,
+        entry: &DigestEntry,
+        policy: &Policy,
+    ) -> Self {
         match (&target.group, target.audience) {
             (Some(grouping), audience) => Self::group(grouping, audience, policy),
             (None, Audience::People) => Self::row(row, policy),
@@ -152,7 +157,7 @@ impl Subject {
         }
     }
 
-    pub(crate) fn activity(entry: &Entry, window_ms: u64) -> Self {
+    pub(crate) fn activity(entry: &DigestEntry, window_ms: u64) -> Self {
         Self {
             key: SubjectKey::Activity(entry.spread_key),
             audience: Audience::Programs,
@@ -269,13 +274,13 @@ pub(crate) struct ConversationView<'a> {
 
 impl ConversationView<'_> {
     /// Returns whether the finding is the one that the lead message already shows.
-    pub(crate) fn repeats_lead(&self, entry: &Entry) -> bool {
+    pub(crate) fn repeats_lead(&self, entry: &DigestEntry) -> bool {
         self.lead
             .is_some_and(|(_, lead)| lead.is_repeated_by(entry, self.now))
     }
 
     /// Returns whether the finding gets its own notification instead of waiting for the timer.
-    pub(crate) fn is_urgent(&self, entry: &Entry) -> bool {
+    pub(crate) fn is_urgent(&self, entry: &DigestEntry) -> bool {
         match (self.subject, self.lead) {
             (SubjectKey::Group(_) | SubjectKey::Limit(_), _) => false,
             (SubjectKey::Row(_) | SubjectKey::Activity(_), None) => true,
@@ -367,7 +372,7 @@ impl Message {
     }
 
     /// Returns whether the entry is a further alert of the only finding that the message shows.
-    fn is_repeated_by(&self, entry: &Entry, now: UnixMillis) -> bool {
+    fn is_repeated_by(&self, entry: &DigestEntry, now: UnixMillis) -> bool {
         let is_same = self
             .digest
             .single()

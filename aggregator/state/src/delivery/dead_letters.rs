@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 use tiercel_alert::Text;
 
-use super::outbox::Row;
+use super::outbox::OutboxEntry;
 use crate::{FailureReason, NotificationId, Sender, UnixMillis};
 
 /// Limit for dead letters. Beyond it, the sender whose letters take the most room loses its oldest.
@@ -26,7 +26,7 @@ pub(crate) struct DeadLetters {
 /// A failed notification.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct DeadLetter {
-    pub(crate) row: Row,
+    pub(crate) row: OutboxEntry,
     pub(crate) reason: FailureReason,
     pub(crate) error: Text,
     pub(crate) at: UnixMillis,
@@ -75,7 +75,7 @@ impl DeadLetters {
     }
 
     /// Removes and returns a dead letter.
-    pub(crate) fn take(&mut self, id: NotificationId) -> Option<Row> {
+    pub(crate) fn take(&mut self, id: NotificationId) -> Option<OutboxEntry> {
         let letter = self.by_id.remove(&id)?;
         if letter.is_evictable() {
             self.evictable_len -= 1;

@@ -44,21 +44,21 @@ pub(crate) struct Digest {
     pub(crate) since: UnixMillis,
     pub(crate) until: UnixMillis,
     /// In the order of their arrival, and at most one for each spread key.
-    pub(crate) shown: Vec<Entry>,
-    listed: BTreeMap<EntryKey, Entry>,
+    pub(crate) shown: Vec<DigestEntry>,
+    listed: BTreeMap<EntryKey, DigestEntry>,
     listed_shares: Shares,
     pub(crate) counted: BTreeMap<Kind, Count>,
     /// The findings beyond the limit for kinds, of which only the number is known.
     pub(crate) unknown: u64,
     /// The first counted findings of a rate-limit summary, with their alerts.
-    pub(crate) samples: Vec<Entry>,
+    pub(crate) samples: Vec<DigestEntry>,
     /// The incidents of the findings, each with the most severe priority that it has here.
     pub(crate) incidents: BTreeMap<AlertId, Priority>,
 }
 
 /// A finding in a digest, represented by one of its alerts.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Entry {
+pub(crate) struct DigestEntry {
     pub(crate) alert_id: AlertId,
     pub(crate) received_at: UnixMillis,
     /// `None` for the watchdog, which is no alert.
@@ -117,11 +117,11 @@ pub(crate) enum Added {
 /// What was removed from a digest.
 #[derive(Debug, Default)]
 pub(crate) struct Removed {
-    pub(crate) named: Vec<Entry>,
+    pub(crate) named: Vec<DigestEntry>,
     pub(crate) counted: u64,
 }
 
-impl Entry {
+impl DigestEntry {
     /// Creates the entry for the first alert of a finding.
     pub(crate) fn new(alert_id: AlertId, alert: &StoredAlert, received_at: UnixMillis) -> Self {
         Self {
@@ -183,7 +183,7 @@ impl Entry {
 
 impl Digest {
     /// Creates an empty digest, to which `first` is added next.
-    pub(crate) fn begin(first: &Entry) -> Self {
+    pub(crate) fn begin(first: &DigestEntry) -> Self {
         Self {
             priority: first.priority,
             since: first.received_at,
@@ -199,7 +199,7 @@ impl Digest {
     }
 
     /// Creates a digest with one finding.
-    pub(crate) fn of(entry: Entry) -> Self {
+    pub(crate) fn of(entry: DigestEntry) -> Self {
         let mut digest = Self::begin(&entry);
         digest.shown.reserve_exact(1);
         digest.add(entry);
@@ -207,7 +207,7 @@ impl Digest {
     }
 
     /// Adds a finding in as much detail as there is room for.
-    pub(crate) fn add(&mut self, entry: Entry) -> Added {
+    pub(crate) fn add(&mut self, entry: DigestEntry) -> Added {
         self.extend_to(&entry);
         if let Some(incident) = entry.incident {
             add_incident(&mut self.incidents, incident, entry.priority);
@@ -233,7 +233,7 @@ impl Digest {
     }
 
     /// Counts an alert above a rate limit. The digest does not follow the status of its incident.
-    pub(crate) fn summarise(&mut self, entry: Entry, is_notified: bool) {
+    pub(crate) fn summarise(&mut self, entry: DigestEntry, is_notified: bool) {
         self.extend_to(&entry);
         self.count(&entry, is_notified);
 
@@ -244,16 +244,16 @@ impl Digest {
             } else {
                 entry.body
             };
-            self.samples.push(Entry { body, ..entry });
+            self.samples.push(DigestEntry { body, ..entry });
         }
     }
 
-    fn extend_to(&mut self, entry: &Entry) {
+    fn extend_to(&mut self, entry: &DigestEntry) {
         self.priority = self.priority.most_severe(entry.priority);
         self.until = self.until.max(entry.received_at);
     }
 
-    fn show_or_list(&mut self, entry: Entry) -> Added {
+    fn show_or_list(&mut self, entry: DigestEntry) -> Added {
         let same_activity = self
             .shown
             .iter()
@@ -283,7 +283,7 @@ impl Digest {
 
     /// Returns the index of the shown finding that gives way to `entry`: a less severe one, or, for
     /// the first finding of a sender, an equally severe one of a sender with several.
-    fn displaceable_by(&self, entry: &Entry) -> Option<usize> {
+    fn displaceable_by(&self, entry: &DigestEntry) -> Option<usize> {
         let shown_of = |sender: &Sender| {
             let shown = self.shown.iter();
             shown.filter(|known| known.sender == *sender).count()
@@ -300,7 +300,7 @@ impl Digest {
         Some(least_severe)
     }
 
-    fn list(&mut self, entry: Entry) -> Added {
+    fn list(&mut self, entry: DigestEntry) -> Added {
         let sender = entry.originator();
         if !self.listed_shares.has_room(&sender, LISTED) {
             self.count(&entry, false);
@@ -309,17 +309,18 @@ impl Digest {
 
         self.listed_shares.charge(&sender, 1);
         let body = Bytes::new();
-        self.listed.insert(entry.key(), Entry { body, ..entry });
+        self.listed
+            .insert(entry.key(), DigestEntry { body, ..entry });
         Added::Named
     }
 
-    fn unlist(&mut self, key: &EntryKey) -> Option<Entry> {
+    fn unlist(&mut self, key: &EntryKey) -> Option<DigestEntry> {
         let entry = self.listed.remove(key)?;
         self.listed_shares.release(&entry.originator(), 1);
         Some(entry)
     }
 
-    fn count(&mut self, entry: &Entry, is_notified: bool) {
+    fn count(&mut self, entry: &DigestEntry, is_notified: bool) {
         let kind = Kind {
             sender: entry.originator(),
             hostname: entry.hostname.clone(),
@@ -345,10 +346,10 @@ impl Digest {
     /// Removes the selected findings.
     pub(crate) fn remove(
         &mut self,
-        is_entry_selected: impl Fn(&Entry) -> bool,
+        is_entry_selected: impl Fn(&DigestEntry) -> bool,
         is_kind_selected: impl Fn(&Kind) -> bool,
     ) -> Removed {
-        let mut named: Vec<Entry> = self
+        let mut named: Vec<DigestEntry> = self
             .shown
             .extract_if(.., |entry| is_entry_selected(entry))
             .collect();
@@ -357,7 +358,7 @@ impl Digest {
             .listed
             .values()
             .filter(|entry| is_entry_selected(entry));
-        for key in listed.map(Entry::key).collect::<Vec<_>>() {
+        for key in listed.map(DigestEntry::key).collect::<Vec<_>>() {
             named.extend(self.unlist(&key));
         }
 
@@ -399,7 +400,7 @@ impl Digest {
     }
 
     /// Returns the shown and the listed findings.
-    pub(crate) fn named(&self) -> impl Iterator<Item = &Entry> {
+    pub(crate) fn named(&self) -> impl Iterator<Item = &DigestEntry> {
         self.shown.iter().chain(self.listed.values())
     }
 
@@ -420,7 +421,7 @@ impl Digest {
     }
 
     /// Returns the only finding of the digest, if there is exactly one and it is a shown finding.
-    pub(crate) fn single(&self) -> Option<&Entry> {
+    pub(crate) fn single(&self) -> Option<&DigestEntry> {
         self.shown.first().filter(|_| self.len() == 1)
     }
 
@@ -438,7 +439,11 @@ impl Digest {
 
     /// Returns the size of the digest in memory, roughly.
     pub(crate) fn bytes(&self) -> usize {
-        let entries: usize = self.named().chain(&self.samples).map(Entry::bytes).sum();
+        let entries: usize = self
+            .named()
+            .chain(&self.samples)
+            .map(DigestEntry::bytes)
+            .sum();
         entries + REFERENCE_BYTES * (self.counted.len() + self.incidents.len())
     }
 }

@@ -18,7 +18,7 @@ use crate::{MessageKey, NotificationEvent, NotificationId, Owner, Sender, UnixMi
 #[derive(Debug, Clone, Default, Deserialize)]
 #[serde(from = "Rows")]
 pub(crate) struct Outbox {
-    rows: BTreeMap<NotificationId, Row>,
+    rows: BTreeMap<NotificationId, OutboxEntry>,
     last_id: NotificationId,
     /// Pending rows by receiver, priority and due time, the most severe first.
     pending: BTreeSet<(Text, Priority, UnixMillis, NotificationId)>,
@@ -33,13 +33,13 @@ pub(crate) struct Outbox {
 /// Serialised form of [`Outbox`]; the indexes are rebuilt from it.
 #[derive(Debug, Deserialize)]
 struct Rows {
-    rows: BTreeMap<NotificationId, Row>,
+    rows: BTreeMap<NotificationId, OutboxEntry>,
     last_id: NotificationId,
 }
 
 /// An undelivered notification.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Row {
+pub(crate) struct OutboxEntry {
     pub(crate) receiver: Text,
     pub(crate) created_at: UnixMillis,
     pub(crate) subject: Arc<Subject>,
@@ -90,7 +90,7 @@ pub(crate) enum DeliveryState {
     },
 }
 
-impl Row {
+impl OutboxEntry {
     /// Creates a notification that is due immediately.
     pub(crate) fn new(
         receiver: &Text,
@@ -159,14 +159,14 @@ impl Row {
 
 impl Outbox {
     /// Adds a notification and returns its ID.
-    pub(crate) fn enqueue(&mut self, row: Row) -> NotificationId {
+    pub(crate) fn enqueue(&mut self, row: OutboxEntry) -> NotificationId {
         self.last_id.0 += 1;
         self.insert(self.last_id, row);
         self.last_id
     }
 
     /// Adds a dead letter again, due immediately.
-    pub(crate) fn put_back(&mut self, id: NotificationId, mut row: Row, now: UnixMillis) {
+    pub(crate) fn put_back(&mut self, id: NotificationId, mut row: OutboxEntry, now: UnixMillis) {
         row.created_at = now;
         row.delivery = DeliveryState::Pending {
             due: now,
@@ -175,12 +175,12 @@ impl Outbox {
         self.insert(id, row);
     }
 
-    pub(crate) fn get(&self, id: NotificationId) -> Option<&Row> {
+    pub(crate) fn get(&self, id: NotificationId) -> Option<&OutboxEntry> {
         self.rows.get(&id)
     }
 
     /// Modifies a row and updates the indexes.
-    pub(crate) fn update(&mut self, id: NotificationId, change: impl FnOnce(&mut Row)) {
+    pub(crate) fn update(&mut self, id: NotificationId, change: impl FnOnce(&mut OutboxEntry)) {
         if let Some(mut row) = self.take(id) {
             change(&mut row);
             self.insert(id, row);
@@ -217,7 +217,7 @@ impl Outbox {
         &self,
         receiver: &Text,
         message: MessageKey,
-    ) -> impl Iterator<Item = (NotificationId, &Row)> + use<'_> {
+    ) -> impl Iterator<Item = (NotificationId, &OutboxEntry)> + use<'_> {
         let from = (receiver.clone(), message, NotificationId(0));
         let to = (receiver.clone(), message, NotificationId(u64::MAX));
         self.by_message
@@ -230,13 +230,13 @@ impl Outbox {
     }
 
     /// Returns the rows with an attempt in progress.
-    pub(crate) fn claimed(&self) -> impl Iterator<Item = (NotificationId, &Row)> {
+    pub(crate) fn claimed(&self) -> impl Iterator<Item = (NotificationId, &OutboxEntry)> {
         self.claimed
             .iter()
             .filter_map(|id| self.rows.get(id).map(|row| (*id, row)))
     }
 
-    pub(crate) fn iter(&self) -> impl Iterator<Item = (&NotificationId, &Row)> {
+    pub(crate) fn iter(&self) -> impl Iterator<Item = (&NotificationId, &OutboxEntry)> {
         self.rows.iter()
     }
 
@@ -250,7 +250,7 @@ impl Outbox {
     }
 
     /// Adds a row, also to all indexes.
-    fn insert(&mut self, id: NotificationId, row: Row) {
+    fn insert(&mut self, id: NotificationId, row: OutboxEntry) {
         let receiver = &row.receiver;
         *self.by_receiver.entry(receiver.clone()).or_default() += 1;
         self.by_message.insert((receiver.clone(), row.message, id));
@@ -267,7 +267,7 @@ impl Outbox {
     }
 
     /// Removes a row, also from all indexes, and returns it.
-    pub(crate) fn take(&mut self, id: NotificationId) -> Option<Row> {
+    pub(crate) fn take(&mut self, id: NotificationId) -> Option<OutboxEntry> {
         let row = self.rows.remove(&id)?;
 
         let receiver = &row.receiver;

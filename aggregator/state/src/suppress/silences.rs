@@ -12,7 +12,7 @@ use tiercel_detection::search::matcher::{Matcher, MatcherError};
 use uuid::Uuid;
 
 use super::silence_index::SilenceIndex;
-use crate::delivery::digest::{Entry, Kind};
+use crate::delivery::digest::{DigestEntry, Kind};
 use crate::{StoredAlert, UnixMillis, UserActionError, decode_alert};
 
 /// Limit for pending and active silences. Those that the index cannot rule out are compared with
@@ -342,7 +342,7 @@ impl Silences {
     /// other hosts than that of the entry, the silence must not depend on the host.
     pub(crate) fn cover_entry(
         &self,
-        entry: &Entry,
+        entry: &DigestEntry,
         has_other_hosts: bool,
         now: UnixMillis,
     ) -> bool {

@@ -9,7 +9,7 @@ use crate::keys::hash_texts;
 use crate::{Sender, StoredAlert, UnixMillis};
 
 /// The bytes of memory that a finding counts against the share of its sender. They include the
-/// finding's entry in the table, and the marks of two receivers.
+/// finding's entry in the table, and two notification log entries.
 pub(crate) const FINDING_BYTES: usize = 336;
 
 /// Identifies a finding together with one of the places in which it has occurred.
@@ -46,8 +46,8 @@ pub(crate) struct Finding {
     pub(crate) alerts: u64,
     /// The latest alert that was no duplicate.
     pub(crate) reported: Option<Reported>,
-    /// One mark for each receiver that was notified about the finding, or will be.
-    pub(crate) marks: Vec<Mark>,
+    /// One entry for each receiver that was notified about the finding, or will be.
+    pub(crate) notification_log: Vec<NotificationLogEntry>,
 }
 
 /// The latest alert of a finding that was no duplicate. Later duplicates refer to this alert.
@@ -61,7 +61,7 @@ pub(crate) struct Reported {
 
 /// Says that a receiver knows a finding, so that further alerts are duplicates for that receiver.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Mark {
+pub(crate) struct NotificationLogEntry {
     pub(crate) receiver: Text,
     /// The priority that the receiver knows. A more severe alert is no duplicate.
     pub(crate) priority: Priority,
@@ -70,9 +70,9 @@ pub(crate) struct Mark {
     /// The number of the alert that the receiver knows, as in [`Reported`].
     pub(crate) number: u64,
     /// Set if a notification only counts the alert instead of listing it. When a silence cancels
-    /// counted findings, the state cannot tell whose marks to remove, so it only increases its
-    /// counter `cancellations`. This field has the value of that counter when the mark was set, and
-    /// the mark is valid only while the counter still has this value.
+    /// counted findings, the state cannot tell whose entries to remove, so it only increases its
+    /// counter `cancellations`. This field has the value of that counter when the entry was set, and
+    /// the entry is valid only while the counter still has this value.
     pub(crate) cancellations: Option<u32>,
 }
 
@@ -87,7 +87,7 @@ impl Finding {
             last_at: now,
             alerts: 1,
             reported: None,
-            marks: Vec::new(),
+            notification_log: Vec::new(),
         }
     }
 
@@ -97,24 +97,27 @@ impl Finding {
             .map_or(1, |reported| 1 + self.alerts - reported.number)
     }
 
-    pub(crate) fn mark_of(&self, receiver: &Text) -> Option<&Mark> {
-        self.marks.iter().find(|mark| mark.receiver == *receiver)
+    pub(crate) fn last_notification(&self, receiver: &Text) -> Option<&NotificationLogEntry> {
+        self.notification_log
+            .iter()
+            .find(|entry| entry.receiver == *receiver)
     }
 
-    /// Adds a mark, or replaces the one of the same receiver.
-    pub(crate) fn set_mark(&mut self, mark: Mark) {
-        self.remove_mark(&mark.receiver);
-        self.marks.reserve_exact(1);
-        self.marks.push(mark);
+    /// Adds or replaces the receiver's log entry.
+    pub(crate) fn log_notification(&mut self, entry: NotificationLogEntry) {
+        self.clear_notification(&entry.receiver);
+        self.notification_log.reserve_exact(1);
+        self.notification_log.push(entry);
     }
 
-    /// Removes the mark of a receiver, so that the next alert notifies it.
-    pub(crate) fn remove_mark(&mut self, receiver: &Text) {
-        self.marks.retain(|mark| mark.receiver != *receiver);
+    /// Removes the receiver's log entry, so that the next alert notifies it.
+    pub(crate) fn clear_notification(&mut self, receiver: &Text) {
+        self.notification_log
+            .retain(|entry| entry.receiver != *receiver);
     }
 }
 
-impl Mark {
+impl NotificationLogEntry {
     /// Returns whether an alert of this priority is a duplicate for the receiver now.
     pub(crate) fn covers(&self, priority: Priority, now: UnixMillis, cancellations: u32) -> bool {
         let was_cancelled = self.cancellations.is_some_and(|then| then != cancellations);
