@@ -14,12 +14,12 @@ use bytes::Bytes;
 use futures::FutureExt as _;
 use futures::future::{BoxFuture, join_all};
 use parking_lot::Mutex;
-use prost::Message as _;
+use prost::{DecodeError, Message as _};
 use tiercel_alert::Text;
 use tiercel_api::AskAgents;
 use tiercel_proto::journal::{RESPONSE_BYTES_MAX, shorten};
 use tiercel_proto::v1::{self, agent_request, agent_response, forward_response};
-use tiercel_raft::{Cluster, PassToAgents};
+use tiercel_raft::{Cluster, PassToAgents, PeerRequestError};
 use tokio::sync::{mpsc, oneshot};
 use tonic::Status;
 
@@ -38,6 +38,15 @@ const MEMBER_GRACE: Duration = Duration::from_secs(1);
 
 type Stream = mpsc::Sender<Result<v1::ForwardResponse, Status>>;
 type Answer = agent_response::Kind;
+
+/// Why another member returned no answers from its agents.
+#[derive(Debug, thiserror::Error)]
+enum MemberError {
+    #[error(transparent)]
+    Request(PeerRequestError),
+    #[error(transparent)]
+    Decode(DecodeError),
+}
 
 /// The agents that are connected to this member. Clones share them.
 #[derive(Debug, Clone)]
@@ -142,10 +151,10 @@ impl AgentRequests {
             .ask_agents(node, wanted, timeout + MEMBER_GRACE)
             .await;
         let decoded = answer
-            .map_err(|error| error.to_string())
-            .and_then(|bytes| v1::AgentResponses::decode(bytes).map_err(|error| error.to_string()));
+            .map_err(MemberError::Request)
+            .and_then(|bytes| v1::AgentResponses::decode(bytes).map_err(MemberError::Decode));
         decoded.unwrap_or_else(|error| {
-            tracing::warn!(node, error, "failed to ask the agents of another member");
+            tracing::warn!(node, %error, "failed to ask the agents of another member");
             v1::AgentResponses::default()
         })
     }
@@ -182,9 +191,9 @@ impl AskAgents for AgentRequests {
 }
 
 impl PassToAgents for AgentRequests {
-    fn pass(&self, request: Bytes) -> BoxFuture<'_, Result<Bytes, String>> {
+    fn pass(&self, request: Bytes) -> BoxFuture<'_, Result<Bytes, DecodeError>> {
         async move {
-            let wanted = v1::AskAgents::decode(request).map_err(|error| error.to_string())?;
+            let wanted = v1::AskAgents::decode(request)?;
             Ok(self.ask_here(&wanted).await.encode_to_vec().into())
         }
         .boxed()

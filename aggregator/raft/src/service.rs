@@ -56,7 +56,7 @@ pub type ReadSecret = Arc<dyn Fn(&str) -> Option<String> + Send + Sync>;
 pub trait PassToAgents: Send + Sync + 'static {
     /// Passes an encoded [`v1::AskAgents`] to the agents of this member, and returns an encoded
     /// [`v1::AgentResponses`].
-    fn pass(&self, request: Bytes) -> BoxFuture<'_, Result<Bytes, String>>;
+    fn pass(&self, request: Bytes) -> BoxFuture<'_, Result<Bytes, prost::DecodeError>>;
 }
 
 /// Why a request to another member's history or agents failed.
@@ -365,7 +365,8 @@ impl v1::raft_server::Raft for Service {
         request: Request<v1::RaftRequest>,
     ) -> Result<Response<v1::RaftResponse>, Status> {
         let request: Bytes = self.open(&request.into_inner().body)?;
-        answer(&self.agents.pass(request).await)
+        let response = self.agents.pass(request).await;
+        answer(&response.map_err(|error| error.to_string()))
     }
 
     async fn read_secret(
