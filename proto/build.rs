@@ -17,6 +17,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     tonic_prost_build::configure()
         .bytes(".")
         .btree_map(".")
+        .boxed(".tiercel.v1.Alert.response")
         .compile_fds(descriptors)?;
     println!("cargo::rerun-if-changed=proto");
     Ok(())

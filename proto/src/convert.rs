@@ -37,6 +37,7 @@ impl From<&Alert> for v1::Alert {
                 .collect(),
             tags: alert.tags.iter().map(ToString::to_string).collect(),
             processes: alert.processes.iter().map(Into::into).collect(),
+            response: None,
         }
     }
 }

@@ -1,91 +1,106 @@
 //! What agents and the cluster share about response: the actions, their targets, and their records.
 //!
-//! A [`Record`] travels as an alert with the source [`SOURCE`], so it reaches the local outputs, the
-//! spool, the history and the archives. The cluster puts it into the log of its incident.
+//! A [`Record`] is attached to an alert that describes it ([`v1::Alert::response`]), so it is
+//! spooled, acked and deduplicated like any alert. Local outputs, the history and archives get the
+//! description; the incident log gets the record. Nothing ever parses the description.
 
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
-use tiercel_alert::{Alert, FieldValue, Text};
+use strum::{Display, EnumString, IntoStaticStr, VariantNames};
+use tiercel_alert::{FieldValue, Text};
 
 use crate::journal::shorten;
-
-/// The rule and the source of the alert that carries a record.
-pub const RULE: &str = "Tiercel response";
-pub const SOURCE: &str = "response";
+use crate::v1::{self, response_record};
 
 /// Limits for the texts of a record, which every member keeps in memory.
 const NAME_BYTES_MAX: usize = 128;
 const TEXT_BYTES_MAX: usize = 600;
 
-/// Defines an enum whose values have names in configuration files, messages and metrics.
-macro_rules! named_enum {
-    ($(#[$doc:meta])* $name:ident { $($(#[$variant_doc:meta])* $variant:ident = $text:literal,)+ }) => {
+/// A required protobuf value is unset, or comes from a later release.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+#[error("missing or unknown {0}")]
+pub struct UnknownValue(&'static str);
+
+/// Defines the validated form of a protobuf enum, which has no `Unspecified` variant. It converts
+/// to and from the number on the wire, and the name in configuration files and metrics.
+macro_rules! wire_enum {
+    ($(#[$doc:meta])* $name:ident: $wire:ident { $($(#[$variant_doc:meta])* $variant:ident,)+ }) => {
         $(#[$doc])*
         #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+        #[derive(Display, EnumString, IntoStaticStr, VariantNames)]
+        #[strum(serialize_all = "snake_case")]
         pub enum $name {
             $($(#[$variant_doc])* $variant,)+
         }
 
         impl $name {
-            pub const ALL: &[Self] = &[$(Self::$variant),+];
-            pub const NAMES: &[&str] = &[$($text),+];
+            pub const NAMES: &[&str] = Self::VARIANTS;
 
             pub fn name(self) -> &'static str {
-                Self::NAMES[self as usize]
-            }
-
-            pub fn parse(name: &str) -> Option<Self> {
-                Self::ALL.iter().copied().find(|value| value.name() == name)
+                self.into()
             }
         }
 
-        impl fmt::Display for $name {
-            fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-                formatter.pad(self.name())
+        impl From<$name> for i32 {
+            fn from(value: $name) -> Self {
+                match value {
+                    $($name::$variant => v1::$wire::$variant.into(),)+
+                }
+            }
+        }
+
+        impl TryFrom<i32> for $name {
+            type Error = UnknownValue;
+
+            fn try_from(number: i32) -> Result<Self, UnknownValue> {
+                match v1::$wire::try_from(number) {
+                    $(Ok(v1::$wire::$variant) => Ok(Self::$variant),)+
+                    Ok(v1::$wire::Unspecified) | Err(_) => Err(UnknownValue(stringify!($wire))),
+                }
             }
         }
     };
 }
 
-named_enum! {
+wire_enum! {
     /// The actions, in the order in which a policy takes them.
-    Action {
+    Action: ResponseAction {
         /// Copies the program of a process, and facts about it, to a directory of the node.
-        Collect = "collect",
+        Collect,
         /// Drops the packets of a cgroup.
-        Isolate = "isolate",
+        Isolate,
         /// Freezes a cgroup.
-        Pause = "pause",
-        Kill = "kill",
+        Pause,
+        Kill,
     }
 }
 
-named_enum! {
+wire_enum! {
     /// What an action hits, given the process that has alerted or that a person has chosen.
-    Target {
+    Target: ResponseTarget {
         /// The process and its descendants.
-        Process = "process",
+        Process,
         /// All processes with the same login as their origin.
-        Login = "login",
-        Container = "container",
+        Login,
+        Container,
     }
 }
 
-named_enum! {
+wire_enum! {
     /// How a request has ended.
-    Outcome {
-        Applied = "applied",
+    Outcome: ResponseOutcome {
+        Applied,
         /// All checks have passed, but this was a dry run.
-        WouldApply = "would_apply",
+        WouldApply,
         /// The target no longer exists.
-        Gone = "gone",
-        Refused = "refused",
+        Gone,
+        Refused,
         /// The kernel or the privileges of the agent do not permit the action.
-        Unsupported = "unsupported",
-        Failed = "failed",
-        Undone = "undone",
-        Expired = "expired",
+        Unsupported,
+        Failed,
+        Undone,
+        Expired,
     }
 }
 
@@ -120,6 +135,39 @@ impl Outcome {
     }
 }
 
+/// Who asked for an action.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Requester {
+    /// A policy on the node, triggered by an alert from `rule`.
+    Policy { rule: String },
+    Person {
+        author: String,
+        /// The reason that the person gave.
+        note: String,
+        /// The ID of the incident that the person acted on.
+        incident: String,
+    },
+}
+
+impl fmt::Display for Requester {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Policy { rule } => write!(formatter, "the policy for {rule}"),
+            Self::Person { author, .. } => formatter.write_str(author),
+        }
+    }
+}
+
+impl From<v1::Requester> for Requester {
+    fn from(person: v1::Requester) -> Self {
+        Self::Person {
+            author: person.author,
+            note: person.note,
+            incident: person.incident,
+        }
+    }
+}
+
 /// One decision of a node. Texts that do not apply are empty.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Record {
@@ -131,12 +179,7 @@ pub struct Record {
     pub target: String,
     /// Why nothing was done, or further facts about what was done.
     pub detail: String,
-    /// The rule whose alert has triggered a policy.
-    pub rule: String,
-    /// The person who has asked, with the reason given and the ID of the incident.
-    pub author: String,
-    pub note: String,
-    pub incident: String,
+    pub requester: Requester,
     /// The number of decisions that the record stands for. The agent combines repetitions of a
     /// decision into one record.
     pub count: u64,
@@ -144,33 +187,35 @@ pub struct Record {
 
 impl Record {
     /// Begins the record of a request. It counts as refused until another outcome is set.
-    pub fn new(id: String, action: Action) -> Self {
+    pub fn new(id: String, action: Action, requester: Requester) -> Self {
         Self {
             id,
             action,
             outcome: Outcome::Refused,
             target: String::new(),
             detail: String::new(),
-            rule: String::new(),
-            author: String::new(),
-            note: String::new(),
-            incident: String::new(),
+            requester,
             count: 1,
         }
     }
 
     /// Cuts all texts to their limits.
     pub fn shorten(&mut self) {
-        for name in [
-            &mut self.id,
-            &mut self.rule,
-            &mut self.author,
-            &mut self.incident,
-        ] {
-            shorten(name, NAME_BYTES_MAX);
-        }
-        for text in [&mut self.target, &mut self.detail, &mut self.note] {
-            shorten(text, TEXT_BYTES_MAX);
+        shorten(&mut self.id, NAME_BYTES_MAX);
+        shorten(&mut self.target, TEXT_BYTES_MAX);
+        shorten(&mut self.detail, TEXT_BYTES_MAX);
+
+        match &mut self.requester {
+            Requester::Policy { rule } => shorten(rule, NAME_BYTES_MAX),
+            Requester::Person {
+                author,
+                note,
+                incident,
+            } => {
+                shorten(author, NAME_BYTES_MAX);
+                shorten(note, TEXT_BYTES_MAX);
+                shorten(incident, NAME_BYTES_MAX);
+            }
         }
     }
 
@@ -179,7 +224,7 @@ impl Record {
         self.texts().iter().map(|(_, text)| text.len()).sum()
     }
 
-    /// Returns the output fields of the alert that carries the record.
+    /// Returns the output fields of the alert that describes the record.
     pub fn fields(&self) -> Vec<(Text, FieldValue)> {
         let texts = self
             .texts()
@@ -190,42 +235,27 @@ impl Record {
         texts.chain([count]).collect()
     }
 
-    fn texts(&self) -> [(&'static str, &str); 9] {
-        [
+    fn texts(&self) -> Vec<(&'static str, &str)> {
+        let mut texts = vec![
             ("response.action", self.action.name()),
-            ("response.author", &self.author),
             ("response.detail", &self.detail),
             ("response.id", &self.id),
-            ("response.incident", &self.incident),
-            ("response.note", &self.note),
             ("response.result", self.outcome.name()),
-            ("response.rule", &self.rule),
             ("response.target", &self.target),
-        ]
-    }
-
-    /// Returns the record that an alert carries, if it is such an alert.
-    pub fn of(alert: &Alert) -> Option<Self> {
-        if &*alert.source != SOURCE {
-            return None;
+        ];
+        match &self.requester {
+            Requester::Policy { rule } => texts.push(("response.rule", rule)),
+            Requester::Person {
+                author,
+                note,
+                incident,
+            } => {
+                texts.push(("response.author", author));
+                texts.push(("response.incident", incident));
+                texts.push(("response.note", note));
+            }
         }
-
-        let text = |name| alert.text(name).unwrap_or_default().to_owned();
-        let count = alert.field("response.count")?.to_string();
-        let mut record = Self {
-            id: text("response.id"),
-            action: Action::parse(alert.text("response.action")?)?,
-            outcome: Outcome::parse(alert.text("response.result")?)?,
-            target: text("response.target"),
-            detail: text("response.detail"),
-            rule: text("response.rule"),
-            author: text("response.author"),
-            note: text("response.note"),
-            incident: text("response.incident"),
-            count: count.parse().ok()?,
-        };
-        record.shorten();
-        Some(record)
+        texts
     }
 
     /// Says what has happened, such as `killed container shop`, without who has asked for it.
@@ -251,44 +281,119 @@ impl Record {
         }
         text
     }
+}
 
-    /// Names the person or the policy that has asked.
-    pub fn requester(&self) -> String {
-        if self.rule.is_empty() {
-            self.author.clone()
-        } else {
-            format!("the policy for {}", self.rule)
+impl From<Record> for v1::ResponseRecord {
+    fn from(mut record: Record) -> Self {
+        record.shorten();
+        let requester = match record.requester {
+            Requester::Policy { rule } => response_record::Requester::PolicyRule(rule),
+            Requester::Person {
+                author,
+                note,
+                incident,
+            } => response_record::Requester::Person(v1::Requester {
+                author,
+                note,
+                incident,
+            }),
+        };
+
+        Self {
+            id: record.id,
+            action: record.action.into(),
+            outcome: record.outcome.into(),
+            target_description: record.target,
+            detail: record.detail,
+            requester: Some(requester),
+            count: record.count,
         }
+    }
+}
+
+impl TryFrom<v1::ResponseRecord> for Record {
+    type Error = UnknownValue;
+
+    /// Validates a received record, and cuts its texts to their limits.
+    fn try_from(message: v1::ResponseRecord) -> Result<Self, UnknownValue> {
+        let requester = match message.requester.ok_or(UnknownValue("requester"))? {
+            response_record::Requester::PolicyRule(rule) => Requester::Policy { rule },
+            response_record::Requester::Person(person) => person.into(),
+        };
+
+        let mut record = Self {
+            id: message.id,
+            action: message.action.try_into()?,
+            outcome: message.outcome.try_into()?,
+            target: message.target_description,
+            detail: message.detail,
+            requester,
+            count: message.count,
+        };
+        record.shorten();
+        Ok(record)
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::v1::OriginFields;
 
-    #[test]
-    fn record_survives_its_alert_and_other_sources_carry_none() {
-        let record = Record {
+    fn record() -> Record {
+        let rule = "Miner".to_owned();
+        Record {
             outcome: Outcome::WouldApply,
             target: "container shop".to_owned(),
             detail: "the policy is a dry run".to_owned(),
-            rule: "Miner".to_owned(),
             count: 3,
-            ..Record::new("a1".to_owned(), Action::Kill)
-        };
+            ..Record::new("a1".to_owned(), Action::Kill, Requester::Policy { rule })
+        }
+    }
+
+    #[test]
+    fn record_survives_its_message() {
         assert_eq!(
-            record.describe(),
+            record().describe(),
             "would kill container shop: the policy is a dry run (3 times)"
         );
 
-        let mut alert = OriginFields::default().to_alert("web-1");
-        for (name, value) in record.fields() {
-            alert.add_field(&name, value);
+        let requester = Requester::Person {
+            author: "ada".to_owned(),
+            note: "mines coins".to_owned(),
+            incident: "7".to_owned(),
+        };
+        let manual = Record {
+            requester,
+            ..record()
+        };
+        for record in [record(), manual] {
+            let message = v1::ResponseRecord::from(record.clone());
+            assert_eq!(Record::try_from(message), Ok(record));
         }
-        assert_eq!(Record::of(&alert), None);
+    }
 
-        alert.source = SOURCE.into();
-        assert_eq!(Record::of(&alert), Some(record));
+    #[test]
+    fn received_record_is_validated_and_bounded() {
+        let parse = |change: fn(&mut v1::ResponseRecord)| {
+            let mut message = record().into();
+            change(&mut message);
+            Record::try_from(message)
+        };
+
+        assert_eq!(
+            parse(|it| it.action = 0),
+            Err(UnknownValue("ResponseAction"))
+        );
+        assert_eq!(
+            parse(|it| it.outcome = 99),
+            Err(UnknownValue("ResponseOutcome"))
+        );
+        assert_eq!(
+            parse(|it| it.requester = None),
+            Err(UnknownValue("requester"))
+        );
+
+        let long = parse(|it| it.detail = "x".repeat(1 << 20)).unwrap();
+        assert_eq!(long.detail, "x".repeat(TEXT_BYTES_MAX) + "…");
     }
 }

@@ -54,6 +54,8 @@ impl v1::Alert {
                 truncated.push("output_fields".to_owned());
                 self.fields.truncate(self.fields.len() / 2);
                 self.tags.truncate(self.tags.len() / 2);
+                // A valid record is far too small to get here, but the loop must end for any message.
+                self.response = None;
             }
             value_bytes_max = (value_bytes_max / 2).max(VALUE_BYTES_MIN);
         }

@@ -360,6 +360,7 @@ pub fn records(count: u64) -> Vec<Record> {
                 spread_key: SpreadKey(0xfeed),
                 targets: Arc::from([Target::alone("audit")]),
                 muted_by: None,
+                response: None,
                 inhibitions: Arc::from([]),
                 body: v1::Alert::from(&alert).encode_to_vec().into(),
                 processes: Vec::new().into(),

@@ -249,6 +249,8 @@ impl Load {
 const GROUPING_BYTES: usize = 36;
 /// Maximum size of an inhibition in the log.
 const INHIBITION_BYTES: usize = 28;
+/// Size of a response record without its texts.
+const RECORD_OVERHEAD_BYTES: usize = 32;
 
 fn text_bytes(text: &Text) -> usize {
     text.len() + TEXT_OVERHEAD_BYTES
@@ -281,7 +283,12 @@ fn item_bytes(item: &Item) -> usize {
             let targets: usize = alert.targets.iter().map(target_bytes).sum();
             let inhibitions = alert.inhibitions.len() * INHIBITION_BYTES;
             let origin = origin_bytes(&alert.origin) + alert.pod.len();
-            names + targets + inhibitions + origin + alert.body.len() + alert.processes.len()
+            let response = alert
+                .response
+                .as_ref()
+                .map_or(0, |record| RECORD_OVERHEAD_BYTES + record.text_bytes());
+            let encoded = alert.body.len() + alert.processes.len();
+            names + targets + inhibitions + origin + response + encoded
         }
         Item::Skip { reason, .. } | Item::Invalid { reason } => reason.len(),
     };
@@ -308,6 +315,7 @@ mod tests {
 
     use tiercel_alert::{OriginKey, OriginKind, RowKey, Tactics};
     use tiercel_proto::envelope::{Generation, Sequence, SpoolId};
+    use tiercel_proto::response::{Action, Record, Requester};
 
     use super::*;
     use tiercel_state::{Grouping, Inhibition, Sender, SenderKind, StoredAlert};
@@ -485,6 +493,7 @@ mod tests {
             is_recovery: false,
             targets: (0..200).map(target).collect(),
             muted_by: None,
+            response: None,
             inhibitions: [Inhibition {
                 key: tiercel_state::InhibitionKey(u128::MAX),
                 source_for_ms: Some(300_000),
@@ -494,8 +503,21 @@ mod tests {
             body: vec![0; 5000].into(),
             processes: vec![0; 20_000].into(),
         };
+        let rule = "r".repeat(128);
+        let record = Record {
+            target: "t".repeat(600),
+            detail: "d".repeat(600),
+            count: u64::MAX,
+            ..Record::new("i".repeat(128), Action::Kill, Requester::Policy { rule })
+        };
+        let with_record = StoredAlert {
+            response: Some(Box::new(record)),
+            targets: Arc::default(),
+            ..alert.clone()
+        };
         let items = [
             Item::Alert(alert),
+            Item::Alert(with_record),
             Item::Skip {
                 count: u64::MAX,
                 reason: "over_quota".into(),

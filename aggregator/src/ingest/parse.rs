@@ -9,6 +9,7 @@ use tiercel_alert::{Alert, FieldValue, Text};
 use tiercel_proto::convert::ConvertError;
 use tiercel_proto::envelope::{Generation, Lane, Sequence, SpoolId};
 use tiercel_proto::error::{ErrorCode, WireError};
+use tiercel_proto::response::Record;
 use tiercel_proto::v1;
 use tiercel_raft::wall_clock;
 use tiercel_state::{Batch, Item, Numbering, Sender, SenderKind, StoredAlert, is_reserved};
@@ -134,9 +135,17 @@ impl Parser {
 
     fn item(&self, item: v1::Item, sender: &Sender, config: &SharedConfig) -> Item {
         match item.kind {
-            Some(v1::item::Kind::Alert(message)) => {
+            Some(v1::item::Kind::Alert(mut message)) => {
+                // This is the only place where a record enters the cluster. If it is invalid, its
+                // alert is triaged like any other, so that the action doesn't go unnoticed.
+                let response = message
+                    .response
+                    .take()
+                    .and_then(|record| Record::try_from(*record).ok())
+                    .map(Box::new);
+
                 match self.stored(message, sender.clone(), config) {
-                    Ok(alert) => Item::Alert(alert),
+                    Ok(alert) => Item::Alert(StoredAlert { response, ..alert }),
                     Err(error) => invalid(&error.to_string()),
                 }
             }
@@ -408,6 +417,47 @@ mod tests {
         check("over_quota", "over_quota");
         check("acked_by_previous_cluster", "acked_by_previous_cluster");
         check(&"x".repeat(1 << 20), "other");
+    }
+
+    #[test]
+    fn only_a_valid_attachment_makes_an_alert_a_response_record() {
+        use tiercel_proto::response::{Action, Requester};
+
+        let rule = "Miner".to_owned();
+        let record = Record::new("a1".to_owned(), Action::Kill, Requester::Policy { rule });
+        let mut alert = v1::OriginFields::default().to_alert("web-1");
+        alert.rule = "Tiercel response".into();
+        alert.source = "response".into();
+        for (name, value) in record.fields() {
+            alert.add_field(&name, value);
+        }
+
+        let parser = Parser::new(Route::root("hook".into(), Vec::new()));
+        let sender = |kind| Sender {
+            kind,
+            name: "web-1".into(),
+        };
+        let from_agent = |attached: Option<v1::ResponseRecord>| {
+            let mut message = v1::Alert::from(&alert);
+            message.response = attached.map(Box::new);
+            let kind = Some(v1::item::Kind::Alert(message));
+            let item = parser.item(
+                v1::Item { kind },
+                &sender(SenderKind::Agent),
+                &parser.config.get(),
+            );
+            let Item::Alert(stored) = item else {
+                panic!("expected an alert: {item:?}");
+            };
+            stored.response.map(|record| *record)
+        };
+
+        assert_eq!(from_agent(Some(record.clone().into())), Some(record));
+        assert_eq!(from_agent(Some(v1::ResponseRecord::default())), None);
+        assert_eq!(from_agent(None), None);
+
+        let posted = parser.validate(&alert, sender(SenderKind::HttpInput));
+        assert_eq!(posted.unwrap().response, None);
     }
 
     #[test]

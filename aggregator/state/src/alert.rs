@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 use tiercel_alert::{
     Alert, Fingerprint, Origin, Priority, RowKey, SpreadKey, Tactics, Text, Timestamp,
 };
+use tiercel_proto::response::Record;
 use tiercel_proto::{ConvertError, v1};
 
 use crate::{GroupKey, InhibitionKey, UnixMillis, rfc3339};
@@ -121,6 +122,8 @@ pub struct StoredAlert {
     pub body: Bytes,
     /// The processes of the alert as an encoded [`v1::AlertProcesses`]. Only the history stores them.
     pub processes: Bytes,
+    /// The response record that an agent attached. Such an alert is logged instead of triaged.
+    pub response: Option<Box<Record>>,
 }
 
 /// A receiver of an alert.
@@ -211,6 +214,7 @@ impl StoredAlert {
             inhibitions: Arc::default(),
             body,
             processes: Bytes::new(),
+            response: None,
         }
     }
 

@@ -119,6 +119,7 @@ fn alert(traffic: &Traffic, directory: &str, sequence: u64) -> v1::Alert {
         ],
         tags: vec!["storm".to_owned()],
         processes: Vec::new(),
+        response: None,
     };
 
     // Pad the number in the command line with zeros until the alert has `ALERT_BYTES`. That number

@@ -38,10 +38,10 @@ impl ResponderHandle {
         let of_origins =
             of_origins.filter(|(entry, _)| origins.iter().any(|it| it.fields == entry.origin));
         let active = of_origins.map(|(Entry { record, .. }, ends_boot_ns)| v1::ActiveAction {
-            requester: record.requester(),
-            action: record.action.to_string(),
+            requester: record.requester.to_string(),
+            action: record.action.into(),
             id: record.id,
-            target: record.target,
+            target_description: record.target,
             remaining_seconds: Duration::from_nanos(ends_boot_ns.saturating_sub(now)).as_secs(),
         });
 
@@ -55,23 +55,20 @@ impl ResponderHandle {
                 run: status.run,
                 issued_boot_nanos: now,
             }),
-            actions: permitted.map(Action::to_string).collect(),
+            actions: permitted.copied().map(i32::from).collect(),
             dry_run: status.dry_run.unwrap_or_default(),
             problem: status.problems.join("; "),
             active: active.take(ACTIVE_SHOWN_MAX).collect(),
         }
     }
 
-    /// Returns the names of the targets that this node permits for a process.
-    pub fn targets_of(&self, process: &Process) -> Vec<String> {
+    /// Returns the targets that this node permits for a process.
+    pub fn targets_of(&self, process: &Process) -> Vec<Target> {
         let permits_host = self.config.settings.permits_host;
         let is_permitted = |target: &Target| {
             permits_host || (process.container.is_some() && *target != Target::Login)
         };
-        targets_of(process)
-            .filter(is_permitted)
-            .map(|it| it.to_string())
-            .collect()
+        targets_of(process).filter(is_permitted).collect()
     }
 
     /// Passes a person's request to the responder, which checks it and takes the action. `table`
@@ -86,8 +83,8 @@ impl ResponderHandle {
         redactor: Option<&Redactor>,
         deadline: Instant,
     ) -> Result<v1::ResponseResult, ResponseError> {
-        let action = Action::parse(&wanted.action).ok_or(ResponseError::UnknownAction)?;
-        let target = Target::parse(&wanted.target).ok_or(ResponseError::UnknownTarget)?;
+        let action = Action::try_from(wanted.action).map_err(|_| ResponseError::UnknownAction)?;
+        let target = Target::try_from(wanted.target).map_err(|_| ResponseError::UnknownTarget)?;
         let mut record = requested(wanted.id, action, wanted.requester);
         let is_preview = wanted.is_preview;
 
@@ -194,24 +191,14 @@ impl ResponderHandle {
 }
 
 fn requested(id: String, action: Action, requester: Option<v1::Requester>) -> Record {
-    let v1::Requester {
-        author,
-        note,
-        incident,
-    } = requester.unwrap_or_default();
-    let mut record = Record {
-        author,
-        note,
-        incident,
-        ..Record::new(id, action)
-    };
+    let mut record = Record::new(id, action, requester.unwrap_or_default().into());
     record.shorten();
     record
 }
 
 fn result_of(record: &Record) -> v1::ResponseResult {
     v1::ResponseResult {
-        result: record.outcome.to_string(),
+        outcome: record.outcome.into(),
         text: record.describe(),
         ..v1::ResponseResult::default()
     }

@@ -8,7 +8,7 @@ use tiercel_agent_capture::Scope;
 use tiercel_agent_enrich::Enricher;
 use tiercel_agent_host::clock::now;
 use tiercel_agent_journal::{have_same_origin, origin_of};
-use tiercel_agent_uplink::BundleExchange;
+use tiercel_agent_uplink::{BundleExchange, Outgoing};
 use tiercel_alert::{Alert, Redactor, TokenBucket};
 use tiercel_detection::condition::{Condition, DEPTH_MAX};
 use tiercel_detection::event::cgroup::is_managed_by_user;
@@ -17,7 +17,7 @@ use tiercel_detection::event::{
 };
 use tiercel_detection::field::{Argument, Class, EventView, FieldId, Fields as _};
 use tiercel_detection::{OutputContext, RuleSet};
-use tiercel_proto::response::{Action, Record, Target};
+use tiercel_proto::response::{Action, Record, Requester, Target};
 use tracing::warn;
 
 use super::ResponderHandle;
@@ -160,10 +160,9 @@ impl Policies {
             } else {
                 policy.target
             };
-            let record = Record {
-                rule: alerted.alert.rule.to_string(),
-                ..Record::new(format!("{:016x}", rand::random::<u64>()), action)
-            };
+            let id = format!("{:016x}", rand::random::<u64>());
+            let rule = alerted.alert.rule.to_string();
+            let record = Record::new(id, action, Requester::Policy { rule });
             let entry = suspect.entry(record, target);
 
             let selected = match &doubt {
@@ -274,7 +273,7 @@ impl Policies {
     }
 
     /// Returns the alerts that carry new records. Must be called several times a second.
-    pub fn take_records(&mut self, has_waiting_alerts: bool) -> Vec<Alert> {
+    pub fn take_records(&mut self, has_waiting_alerts: bool) -> Vec<Outgoing> {
         self.watch_trial();
 
         let now = Instant::now();
@@ -290,11 +289,11 @@ impl Policies {
     }
 
     /// Returns the alerts of all remaining records.
-    pub fn finish(&mut self) -> Vec<Alert> {
+    pub fn finish(&mut self) -> Vec<Outgoing> {
         self.release(Release::All)
     }
 
-    fn release(&mut self, release: Release) -> Vec<Alert> {
+    fn release(&mut self, release: Release) -> Vec<Outgoing> {
         let now = Instant::now();
         let records = &mut self.responder.shared().records;
 
@@ -302,9 +301,13 @@ impl Policies {
         for (entry, receipt) in records.take(release, now) {
             self.unconfirmed
                 .extend(receipt.map(|it| (it, now + CONFIRMATION_DELAY)));
-            alerts.push(records::to_alert(entry, &self.context));
+            alerts.push(records::to_outgoing(
+                entry,
+                &self.context,
+                self.redactor.as_ref(),
+            ));
         }
-        alerts.extend(records.take_budget_alert(&self.context));
+        alerts.extend(records.take_budget_alert(&self.context).map(Outgoing::from));
         alerts
     }
 }

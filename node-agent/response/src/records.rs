@@ -9,12 +9,18 @@ use std::time::{Duration, Instant};
 use tiercel_agent_host::clock::now;
 use tiercel_agent_host::internal_alert;
 use tiercel_agent_host::metrics::{counter, counter_with};
-use tiercel_alert::{Alert, FieldValue, Priority};
+use tiercel_agent_journal::masked;
+use tiercel_agent_uplink::Outgoing;
+use tiercel_alert::{Alert, FieldValue, Priority, Redactor};
 use tiercel_detection::OutputContext;
-use tiercel_proto::response::{self, Action, Outcome, Record};
+use tiercel_proto::response::{Action, Outcome, Record, Requester};
 use tracing::info;
 
 use super::messages::{Entry, Origin};
+
+/// The rule and source of the alert that describes a record.
+const RULE: &str = "Tiercel response";
+const SOURCE: &str = "response";
 
 const BUDGET_RULE: &str = "Tiercel response budget used up";
 
@@ -102,12 +108,10 @@ impl Records {
             action: record.action,
             outcome: record.outcome,
             origin: entry.origin.clone(),
-            cause: if record.rule.is_empty() {
-                &record.id
-            } else {
-                &record.rule
-            }
-            .clone(),
+            cause: match &record.requester {
+                Requester::Policy { rule } => rule.clone(),
+                Requester::Person { .. } => record.id.clone(),
+            },
             detail: record.detail.clone(),
         };
         if self.summaries.len() >= KINDS_MAX && !self.summaries.contains_key(&kind) {
@@ -133,7 +137,7 @@ impl Records {
         let record = &entry.record;
         info!(
             id = record.id,
-            by = record.requester(),
+            by = record.requester.to_string(),
             "response: {}",
             record.describe().escape_debug()
         );
@@ -185,19 +189,32 @@ impl Records {
     }
 }
 
-/// Converts a record to the alert that carries it.
-pub(super) fn to_alert(Entry { record, origin }: Entry, context: &OutputContext) -> Alert {
-    let message = format!("Response by {}: {}", record.requester(), record.describe());
-    let mut alert = internal_alert::alert(
-        context,
-        response::RULE,
-        Priority::Notice,
-        &message,
-        Vec::new(),
-        now(),
-    );
+/// Attaches a record to the alert that describes it. Secrets in the record are masked here; those
+/// in the alert are masked later, as for any alert.
+pub(super) fn to_outgoing(
+    Entry { mut record, origin }: Entry,
+    context: &OutputContext,
+    redactor: Option<&Redactor>,
+) -> Outgoing {
+    let alert = to_alert(&record, origin, context);
 
-    alert.source = response::SOURCE.into();
+    record.target = masked(&record.target, redactor);
+    record.detail = masked(&record.detail, redactor);
+    if let Requester::Person { note, .. } = &mut record.requester {
+        *note = masked(note, redactor);
+    }
+    Outgoing {
+        alert,
+        response: Some(Box::new(record)),
+    }
+}
+
+fn to_alert(record: &Record, origin: Origin, context: &OutputContext) -> Alert {
+    let message = format!("Response by {}: {}", record.requester, record.describe());
+    let mut alert =
+        internal_alert::alert(context, RULE, Priority::Notice, &message, Vec::new(), now());
+
+    alert.source = SOURCE.into();
     for (name, value) in record.fields() {
         alert.add_field(&name, value);
     }
@@ -212,18 +229,48 @@ mod tests {
     use super::*;
 
     #[test]
+    fn secrets_in_a_record_are_masked() {
+        let command = "mysql --password=hunter2";
+        let requester = Requester::Person {
+            author: "ada".to_owned(),
+            note: command.to_owned(),
+            incident: String::new(),
+        };
+        let record = Record {
+            target: command.to_owned(),
+            detail: command.to_owned(),
+            ..Record::new("a1".to_owned(), Action::Kill, requester)
+        };
+        let entry = Entry {
+            record,
+            origin: Origin::new(),
+        };
+
+        let outgoing = to_outgoing(
+            entry,
+            &OutputContext::new("web-1".into(), jiff::tz::TimeZone::UTC),
+            Some(&Redactor::default()),
+        );
+        let sent = format!("{:?}", outgoing.response.unwrap());
+        assert!(
+            sent.contains("mysql") && !sent.contains("hunter2"),
+            "{sent}"
+        );
+    }
+
+    #[test]
     fn flood_of_refusals_is_a_few_records_whose_counts_add_up() {
         let start = Instant::now();
         let mut records = Records::default();
         for number in 0..10_000 {
+            let rule = "Miner".to_owned();
             let record = Record {
-                rule: "Miner".to_owned(),
                 outcome: if number % 1_000 == 0 {
                     Outcome::Applied
                 } else {
                     Outcome::Refused
                 },
-                ..Record::new(number.to_string(), Action::Kill)
+                ..Record::new(number.to_string(), Action::Kill, Requester::Policy { rule })
             };
             let origin = [("container.name".to_owned(), (number % 500).to_string())].into();
             records.add(Entry { record, origin }, None, start);

@@ -188,9 +188,9 @@ fn validate(
 fn actions(names: &[Located<String>], document: &mut Document) -> Vec<Action> {
     let mut actions = Vec::new();
     for name in names {
-        match Action::parse(&name.value) {
-            Some(action) => actions.push(action),
-            None => document.unknown_name(name, "action", Action::NAMES),
+        match name.value.parse() {
+            Ok(action) => actions.push(action),
+            Err(_) => document.unknown_name(name, "action", Action::NAMES),
         }
     }
     actions.sort_unstable();
@@ -243,7 +243,7 @@ fn policy(located: &Located<RawPolicy>, document: &mut Document) -> Option<Polic
     }
 
     let target = match &raw.target {
-        Some(name) => Target::parse(&name.value).or_else(|| {
+        Some(name) => name.value.parse().ok().or_else(|| {
             document.unknown_name(name, "target", Target::NAMES);
             None
         })?,

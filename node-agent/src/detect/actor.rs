@@ -3,6 +3,7 @@
 //! Overflow policy: alerts are never dropped. While the queue of the uplink is full, this actor
 //! processes no events. Then its mailbox fills, and the overflow policy of capture applies.
 
+use std::slice;
 use std::sync::Arc;
 use std::time::Instant;
 
@@ -13,7 +14,7 @@ use tiercel_agent_host::clock::now;
 use tiercel_agent_host::health::{HEARTBEAT, Stage, components};
 use tiercel_agent_host::shutdown::{Failure, ShutdownReport};
 use tiercel_agent_journal::Trigger;
-use tiercel_agent_uplink::{NodeReport, UplinkHandle};
+use tiercel_agent_uplink::{NodeReport, Outgoing, UplinkHandle};
 use tiercel_alert::{Alert, Redactor};
 use tiercel_detection::OutputContext;
 use tiercel_detection::event::Process;
@@ -171,29 +172,48 @@ impl DetectActor {
         self.express.clone()
     }
 
-    /// Masks and counts the alerts, and passes them to the local outputs and the uplink. Every alert
-    /// of the agent takes this way.
-    fn send(&mut self, mut alerts: Vec<Alert>, ctx: &mut Context<Self>) {
-        if alerts.is_empty() {
-            return;
-        }
+    /// Masks and counts alerts, and passes them to the local outputs.
+    fn publish_locally(&mut self, alerts: &mut [Alert]) {
         if let Some(redactor) = &self.redactor {
             alerts.iter_mut().for_each(|alert| redactor.redact(alert));
         }
 
-        self.metrics.count(&alerts);
+        self.metrics.count(alerts);
         alerts.iter().for_each(|alert| self.statistics.count(alert));
-        self.usage.count(&alerts);
-        self.outputs.try_send(&alerts);
+        self.usage.count(alerts);
+        self.outputs.try_send(alerts);
+    }
+
+    fn send(&mut self, alerts: Vec<Alert>, ctx: &mut Context<Self>) {
+        self.send_with_records(alerts, Vec::new(), ctx);
+    }
+
+    /// Passes alerts and response records to the local outputs and the uplink. They form one batch, so
+    /// that a record is never queued ahead of the alert that caused it.
+    fn send_with_records(
+        &mut self,
+        mut alerts: Vec<Alert>,
+        mut records: Vec<Outgoing>,
+        ctx: &mut Context<Self>,
+    ) {
+        if alerts.is_empty() && records.is_empty() {
+            return;
+        }
+        self.publish_locally(&mut alerts);
+        for record in &mut records {
+            self.publish_locally(slice::from_mut(&mut record.alert));
+        }
 
         let Some(AlertForwarder { uplink, .. }) = &self.forwarder else {
             return;
         };
-        self.shutdown_report.count_alerts(alerts.len());
+        self.shutdown_report
+            .count_alerts(alerts.len() + records.len());
 
         let journal = self.detector.journal();
         let triggers = journal.map(|_| Trigger::of_all(&alerts));
-        let sent = uplink.try_send(alerts);
+        let batch = alerts.into_iter().map(Outgoing::from).chain(records);
+        let sent = uplink.try_send(batch.collect());
         if let Some((journal, triggers)) = journal.zip(triggers) {
             journal.follow(triggers);
         }
@@ -237,7 +257,8 @@ impl DetectActor {
             self.heartbeat();
             alerts.extend(self.outputs.tick(self.ticked_at, &self.context));
         }
-        self.send(alerts, ctx);
+        let records = self.detector.take_records();
+        self.send_with_records(alerts, records, ctx);
     }
 
     fn heartbeat(&mut self) {
@@ -406,7 +427,8 @@ impl Handler<Finish> for DetectActor {
 
     fn handle(&mut self, Finish { deadline }: Finish, ctx: &mut Self::Context) -> Self::Result {
         let alerts = self.detector.finish();
-        self.send(alerts, ctx);
+        let records = self.detector.finish_records();
+        self.send_with_records(alerts, records, ctx);
         let notice = self.drop_log.finish(now(), &self.context);
         self.apply(notice, ctx);
         self.metrics.publish(&mut self.detector);

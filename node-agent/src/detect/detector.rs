@@ -8,6 +8,7 @@ use tiercel_agent_capture::{KernelEvent, RequiredSyscalls, reads_environment};
 use tiercel_agent_enrich::Enricher;
 use tiercel_agent_journal::Recorder;
 use tiercel_agent_response::Policies;
+use tiercel_agent_uplink::Outgoing;
 use tiercel_alert::{Alert, Timestamp};
 use tiercel_detection::event::{AuditEvent, Event, KindSet, Process};
 use tiercel_detection::field::{FieldFlags, FieldId};
@@ -119,8 +120,7 @@ impl Detector {
         self.journal.as_ref()
     }
 
-    /// Passes all alerts to the response policies from now on. The detector then also returns the
-    /// record of each response as an alert.
+    /// Passes all alerts to the response policies from now on.
     pub fn set_response(&mut self, mut policies: Policies) {
         policies.set_rules(self.engines.rules());
         self.response = Some(policies);
@@ -170,11 +170,22 @@ impl Detector {
             }
         });
 
-        let mut alerts = self.evaluate_ready();
-        if let Some(response) = &mut self.response {
-            alerts.extend(response.take_records(self.awaiting_hashes.has_alerts()));
-        }
-        alerts
+        self.evaluate_ready()
+    }
+
+    /// Returns the response records that are due. Call it after each [`Self::tick`].
+    pub fn take_records(&mut self) -> Vec<Outgoing> {
+        let has_waiting_alerts = self.awaiting_hashes.has_alerts();
+        self.response
+            .as_mut()
+            .map_or_else(Vec::new, |it| it.take_records(has_waiting_alerts))
+    }
+
+    /// Returns all remaining response records. Call it after [`Self::finish`].
+    pub fn finish_records(&mut self) -> Vec<Outgoing> {
+        self.response
+            .as_mut()
+            .map_or_else(Vec::new, Policies::finish)
     }
 
     /// Renews the metadata of containers. Must be called once per second.
@@ -215,7 +226,6 @@ impl Detector {
             self.awaiting_hashes.expire();
             alerts.extend(self.evaluate_delayed(Vec::new()));
         }
-        alerts.extend(self.response.iter_mut().flat_map(Policies::finish));
         alerts
     }
 

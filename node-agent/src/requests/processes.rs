@@ -72,7 +72,9 @@ fn describe(
         sockets: ip_sockets(process.key),
         started_boot_nanos: process.key.started_boot_ns,
         targets: responder
-            .map(|it| it.targets_of(process))
-            .unwrap_or_default(),
+            .iter()
+            .flat_map(|it| it.targets_of(process))
+            .map(i32::from)
+            .collect(),
     }
 }

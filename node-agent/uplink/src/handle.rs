@@ -8,7 +8,6 @@ use std::io;
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
-use tiercel_alert::Alert;
 use tiercel_health::State;
 use tiercel_proto::{Lane, v1};
 use tiercel_tls::{Credentials, Role};
@@ -20,6 +19,7 @@ use super::fallback::Fallback;
 use super::members::KnownMembers;
 use super::messages::{PendingActivity, WorkerCommand};
 use super::metrics::{NodeReport, UplinkStatus};
+use super::outgoing::Outgoing;
 use super::renewal::{Certificate, Renewal};
 use super::request_handler::{RequestHandler, SharedHandler};
 use super::spool::{Spool, SpoolError};
@@ -29,7 +29,7 @@ use super::worker::{BundleExchange, COMMANDS_MAX, SharedStatus, Worker};
 #[derive(Debug, Clone)]
 pub struct UplinkHandle {
     commands: mpsc::Sender<WorkerCommand>,
-    bulk: mpsc::Sender<Vec<Alert>>,
+    bulk: mpsc::Sender<Vec<Outgoing>>,
     status: SharedStatus,
     bundles: BundleExchange,
     certificate: Certificate,
@@ -38,7 +38,7 @@ pub struct UplinkHandle {
 
 impl UplinkHandle {
     /// Queues alerts without blocking. Returns them if the queue is full or the uplink has stopped.
-    pub fn try_send(&self, alerts: Vec<Alert>) -> Result<(), Vec<Alert>> {
+    pub fn try_send(&self, alerts: Vec<Outgoing>) -> Result<(), Vec<Outgoing>> {
         let (Ok(urgent), Ok(bulk)) = (self.commands.try_reserve(), self.bulk.try_reserve()) else {
             return Err(alerts);
         };
@@ -47,7 +47,7 @@ impl UplinkHandle {
     }
 
     /// Queues alerts when there is room. Returns false if the uplink has stopped.
-    pub fn send(&self, alerts: Vec<Alert>) -> impl Future<Output = bool> + use<> {
+    pub fn send(&self, alerts: Vec<Outgoing>) -> impl Future<Output = bool> + use<> {
         let commands = self.commands.clone();
         let bulk = self.bulk.clone();
         async move {
@@ -148,12 +148,12 @@ impl UplinkHandle {
 /// Queues the critical alerts with the commands of the worker, and all other alerts in the bulk
 /// queue.
 fn append(
-    mut alerts: Vec<Alert>,
+    mut alerts: Vec<Outgoing>,
     urgent: mpsc::Permit<'_, WorkerCommand>,
-    bulk: mpsc::Permit<'_, Vec<Alert>>,
+    bulk: mpsc::Permit<'_, Vec<Outgoing>>,
 ) {
     let critical: Vec<_> = alerts
-        .extract_if(.., |alert| Lane::of(alert.priority) == Lane::Critical)
+        .extract_if(.., |it| Lane::of(it.alert.priority) == Lane::Critical)
         .collect();
     if !critical.is_empty() {
         urgent.send(WorkerCommand::AppendCritical(critical));

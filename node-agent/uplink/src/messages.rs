@@ -3,17 +3,17 @@
 
 use std::time::Instant;
 
-use tiercel_alert::Alert;
 use tiercel_proto::v1;
 use tokio::sync::oneshot;
 
 use super::metrics::NodeReport;
+use super::outgoing::Outgoing;
 
 /// A message to the worker, from the handle or from the connection.
 #[derive(Debug)]
 pub(super) enum WorkerCommand {
     /// Append critical alerts to the spool and send them.
-    AppendCritical(Vec<Alert>),
+    AppendCritical(Vec<Outgoing>),
     /// Set the content of the next heartbeats.
     Report(NodeReport),
     /// Send entries of the journal after the alerts that are pending now.

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
 
 use parking_lot::Mutex;
-use tiercel_alert::{Alert, Timestamp};
+use tiercel_alert::Timestamp;
 use tiercel_proto::v1::{self, forward_request, forward_response};
 use tiercel_proto::{Generation, Lane, RULES_BYTES_MAX, Sequence, SpoolId, description_sha256};
 use tokio::sync::{mpsc, oneshot, watch};
@@ -18,6 +18,7 @@ use super::messages::{
 };
 use super::metrics::{ConnectionState, NodeReport, UplinkStatus};
 use super::node_addresses::NodeAddresses;
+use super::outgoing::Outgoing;
 use super::spool::{Batch, BatchLimits, Spool, StreamId};
 use super::state_machine::{Command, Input, Jitter, StateMachine};
 
@@ -80,7 +81,7 @@ pub(super) struct Worker {
     inbox: mpsc::Receiver<WorkerCommand>,
     /// The queue of non-critical alerts. It is separate so that a flood of these alerts delays
     /// neither critical alerts nor acks.
-    bulk: mpsc::Receiver<Vec<Alert>>,
+    bulk: mpsc::Receiver<Vec<Outgoing>>,
     connection: mpsc::Sender<ConnectionCommand>,
     status: SharedStatus,
     counters: Counters,
@@ -120,7 +121,7 @@ impl Worker {
         fallback: Option<Fallback>,
         config: &UplinkConfig,
         inbox: mpsc::Receiver<WorkerCommand>,
-        bulk: mpsc::Receiver<Vec<Alert>>,
+        bulk: mpsc::Receiver<Vec<Outgoing>>,
         connection: mpsc::Sender<ConnectionCommand>,
     ) -> Self {
         let now = Instant::now();

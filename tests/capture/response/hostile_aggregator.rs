@@ -7,6 +7,7 @@ use bytes::{Buf as _, BufMut as _, Bytes, BytesMut};
 use prost::Message as _;
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use tiercel_proto::response::{Action, Outcome, Target};
 use tiercel_proto::v1::{self, agent_request, agent_response, forward_request, forward_response};
 use tiercel_tests::harness::Pki;
 use tiercel_tls::Role;
@@ -121,13 +122,12 @@ impl Aggregator {
         v1::Respond {
             id: rand::random::<u64>().to_string(),
             ticket: offer.ticket,
-            action: action.to_owned(),
+            action: action.parse::<Action>().unwrap().into(),
             target: if action == "collect" {
-                "process"
+                Target::Process.into()
             } else {
-                "container"
-            }
-            .to_owned(),
+                Target::Container.into()
+            },
             pid,
             started_boot_nanos: process.started_boot_nanos,
             requester: Some(v1::Requester {
@@ -141,7 +141,9 @@ impl Aggregator {
     /// Returns the result and its text.
     fn respond(&self, request: v1::Respond) -> String {
         match self.ask(agent_request::Kind::Respond(request)) {
-            agent_response::Kind::ResponseResult(it) => format!("{}: {}", it.result, it.text),
+            agent_response::Kind::ResponseResult(it) => {
+                format!("{}: {}", Outcome::try_from(it.outcome).unwrap(), it.text)
+            }
             other @ (agent_response::Kind::Error(_)
             | agent_response::Kind::JournalMatches(_)
             | agent_response::Kind::RunningProcesses(_)
@@ -366,13 +368,13 @@ fn stale_repeated_and_misdirected_requests_are_refused_and_recorded() {
         return;
     };
     let check = |victim: &Victim, request: v1::Respond, result: &str, reason: &str| {
-        let action = request.action.clone();
+        let action = Action::try_from(request.action).unwrap();
         let answer = victim.aggregator.respond(request);
         assert!(
             answer.starts_with(result) && answer.contains(reason),
             "{answer}"
         );
-        wait_for_record(&victim.host.agent, &action, result, reason);
+        wait_for_record(&victim.host.agent, action.name(), result, reason);
     };
     let with_ticket = |victim: &Victim, change: fn(&mut v1::Ticket)| {
         let mut request = victim.request("kill");
@@ -394,6 +396,17 @@ fn stale_repeated_and_misdirected_requests_are_refused_and_recorded() {
     let misdirected = with_ticket(&victim, |it| it.run ^= 1);
     check(&victim, misdirected, "refused", "for another node");
 
+    // An unset or unknown number must not fall back to some action or target.
+    for number in [0, 99] {
+        let mut requests = [victim.request("kill"), victim.request("kill")];
+        requests[0].action = number;
+        requests[1].target = number;
+        for request in requests {
+            let answer = victim.aggregator.respond(request);
+            assert!(answer.contains("does not know this"), "{answer}");
+        }
+    }
+
     // The bystander has another origin, which has not alerted. The agent does not even see init.
     let bystander = victim
         .host
@@ -405,7 +418,7 @@ fn stale_repeated_and_misdirected_requests_are_refused_and_recorded() {
         json!({ "origin.kind": "login", "origin.user": "nobody", "origin.name": name })
     });
     let innocent = v1::Respond {
-        target: "process".to_owned(),
+        target: Target::Process.into(),
         ..victim.aggregator.request_for(bystander, &login, "kill")
     };
     check(

@@ -8,7 +8,6 @@
 use tiercel_alert::Priority;
 use tiercel_proto::AlertId;
 
-use super::responses;
 use crate::triage::incidents::TriagedAlert;
 use crate::{AlertOutcome, Effect, IncidentStatus, Policy, Record, State, StoredAlert};
 
@@ -39,7 +38,7 @@ impl State {
             incident: None,
         };
 
-        if let Some(response) = responses::record_of(&record.alert) {
+        if let Some(response) = record.alert.response.as_deref().cloned() {
             self.log_response(&record.alert, response);
         } else if let Some(silence) = self.silences.suppress(&record.alert, self.now) {
             // A silenced alert is only stored. It neither begins an incident nor changes one.

@@ -435,7 +435,8 @@ fn types() -> String {
     trace!(tiercel_health::State, std::net::SocketAddr);
     trace!(
         tiercel_proto::response::Action,
-        tiercel_proto::response::Outcome
+        tiercel_proto::response::Outcome,
+        tiercel_proto::response::Requester
     );
     trace!(
         AgentState,

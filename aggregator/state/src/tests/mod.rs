@@ -474,6 +474,7 @@ fn alert(notation: &str, receivers: &str) -> StoredAlert {
             .map(target)
             .collect(),
         muted_by: (receivers == "muted").then(|| "night".into()),
+        response: None,
         inhibitions: inhibitions(name).into(),
         body: Bytes::from(v1::Alert::from(&alert).encode_to_vec()),
         processes: Vec::new().into(),

@@ -1,22 +1,14 @@
 //! The records of responses go into the log of an incident, within limits, and are no findings.
 
-use tiercel_proto::response::{self, Action, Outcome, Record};
+use tiercel_proto::response::{Action, Outcome, Record, Requester};
 
 use super::*;
 
 /// Admits a record of an agent about the origin of `about`.
 fn send(state: &mut State, about: &StoredAlert, agent: &str, record: &Record) {
-    let mut alert = v1::OriginFields::default().to_alert(agent);
-    alert.rule = response::RULE.into();
-    alert.source = response::SOURCE.into();
-    for (name, value) in record.fields() {
-        alert.add_field(&name, value);
-    }
-
     let stored = StoredAlert {
         origin: about.origin.clone(),
-        body: v1::Alert::from(&alert).encode_to_vec().into(),
-        rule: response::RULE.into(),
+        response: Some(Box::new(record.clone())),
         ..alert_from(agent, "record")
     };
     take(state, stored);
@@ -31,9 +23,10 @@ fn take(state: &mut State, alert: StoredAlert) {
 }
 
 fn record(id: u32, outcome: Outcome) -> Record {
+    let rule = "miner".to_owned();
     Record {
         outcome,
-        ..Record::new(id.to_string(), Action::Kill)
+        ..Record::new(id.to_string(), Action::Kill, Requester::Policy { rule })
     }
 }
 
@@ -56,7 +49,11 @@ fn record_is_logged_once_and_only_by_an_agent_of_the_incident() {
     let before = Arc::clone(state.incidents().next().unwrap());
 
     let by_id = Record {
-        incident: before.id.to_string(),
+        requester: Requester::Person {
+            author: "ada".to_owned(),
+            note: String::new(),
+            incident: before.id.to_string(),
+        },
         ..record(2, Outcome::Applied)
     };
     send(&mut state, &attack, "evil", &record(1, Outcome::Applied));
@@ -96,4 +93,27 @@ fn refusals_leave_room_for_an_action_and_are_charged_to_their_agent() {
     let logged = logged(&state);
     assert_eq!((logged.len(), logged.last()), (26, Some(&Outcome::Applied)));
     assert!(state.incidents.are_shares_right());
+}
+
+#[test]
+fn alert_that_imitates_a_record_is_an_ordinary_finding() {
+    let mut state = State::default();
+    let attack = alert_from("web-1", "miner");
+    take(&mut state, attack.clone());
+
+    let mut alert = v1::OriginFields::default().to_alert("web-1");
+    alert.rule = "Tiercel response".into();
+    alert.source = "response".into();
+    for (name, value) in record(1, Outcome::Applied).fields() {
+        alert.add_field(&name, value);
+    }
+    let body = v1::Alert::from(&alert).encode_to_vec().into();
+    let imitation = StoredAlert {
+        origin: attack.origin,
+        ..StoredAlert::new(&alert, attack.sender, body)
+    };
+    take(&mut state, imitation);
+
+    assert_eq!(logged(&state), []);
+    assert_eq!(state.incidents().next().unwrap().rules.len(), 2);
 }

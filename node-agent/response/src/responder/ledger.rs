@@ -370,11 +370,14 @@ fn digest_of(origin: &Origin) -> String {
 
 #[cfg(test)]
 mod tests {
+    use tiercel_proto::response::Requester;
+
     use super::*;
 
     fn entry() -> Entry {
+        let rule = "Miner".to_owned();
         Entry {
-            record: Record::new("a".to_owned(), Action::Kill),
+            record: Record::new("a".to_owned(), Action::Kill, Requester::Policy { rule }),
             origin: Origin::new(),
         }
     }

@@ -55,7 +55,7 @@ pub fn list(directory: &Path) -> anyhow::Result<Vec<String>> {
         let record = &active.entry.record;
         let remaining = Duration::from_nanos(active.ends_boot_ns.saturating_sub(boot_ns()));
         let remaining = TimeSpan(Duration::from_secs(remaining.as_secs()));
-        let requester = record.requester();
+        let requester = &record.requester;
         lines.push(format!(
             "{:8} {}, by {requester}, ends in {remaining}",
             record.action, record.target

@@ -83,8 +83,8 @@ impl Setup {
     }
 
     fn append(&mut self, numbers: std::ops::Range<u64>, priority: Priority, size: usize) {
-        let alerts: Vec<Alert> = numbers
-            .map(|number| alert(number, priority, size))
+        let alerts: Vec<_> = numbers
+            .map(|number| alert(number, priority, size).into())
             .collect();
         self.spool.append(&alerts, self.now);
     }

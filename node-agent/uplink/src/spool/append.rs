@@ -4,13 +4,13 @@ use std::io;
 use std::time::{Duration, Instant};
 
 use prost::Message;
-use tiercel_alert::Alert;
 use tiercel_disk::{record, sync_directory};
 use tiercel_proto::{ALERT_BYTES_MAX, Lane, Sequence, v1};
 
 use super::Spool;
 use super::eviction::MEMORY_BYTES_MAX;
 use super::segment::Segment;
+use crate::outgoing::Outgoing;
 
 /// Size at which a segment is closed: a full spool has few files, and evicting one drops only a
 /// small part of a lane.
@@ -37,7 +37,7 @@ const _: () = assert!(ALERT_BYTES_MAX <= record::PAYLOAD_BYTES_MAX);
 impl Spool {
     /// Assigns sequences to the alerts and stores them. This cannot fail: if the disk fails, alerts
     /// are kept in memory, and if a limit is reached, the oldest alerts of the lane are evicted.
-    pub(crate) fn append(&mut self, alerts: &[Alert], now: Instant) {
+    pub(crate) fn append(&mut self, alerts: &[Outgoing], now: Instant) {
         // The checkpoint contains the last assigned sequence, which reveals alerts that are missing
         // at the end of a file.
         self.has_changed |= !alerts.is_empty();
@@ -46,7 +46,7 @@ impl Spool {
             let mut records = Vec::new();
             for alert in alerts
                 .iter()
-                .filter(|alert| Lane::of(alert.priority) == lane)
+                .filter(|it| Lane::of(it.alert.priority) == lane)
             {
                 self.append_one(lane, alert, &mut records, now);
             }
@@ -63,7 +63,7 @@ impl Spool {
 
     /// Assigns the next sequence to an alert and adds it to `records`, which are written when they
     /// are large enough.
-    fn append_one(&mut self, lane: Lane, alert: &Alert, records: &mut Vec<u8>, now: Instant) {
+    fn append_one(&mut self, lane: Lane, alert: &Outgoing, records: &mut Vec<u8>, now: Instant) {
         self.counts.spooled += 1;
         let mut message = v1::Alert::from(alert);
         message.truncate();

@@ -12,7 +12,8 @@ use tiercel_tls::Role;
 
 use super::fake_aggregator::{Cluster, FakeAggregator, Pki, ResponseMode};
 use crate::{
-    ConnectionState, NodeReport, SpoolOptions, StartError, UplinkConfig, UplinkHandle, start,
+    ConnectionState, NodeReport, Outgoing, SpoolOptions, StartError, UplinkConfig, UplinkHandle,
+    start,
 };
 
 /// Longest wait for a condition.
@@ -70,7 +71,7 @@ impl Setup {
     }
 }
 
-fn alerts(numbers: std::ops::Range<u64>) -> Vec<Alert> {
+fn alerts(numbers: std::ops::Range<u64>) -> Vec<Outgoing> {
     let priorities = [
         Priority::Critical,
         Priority::Warning,
@@ -89,6 +90,7 @@ fn alerts(numbers: std::ops::Range<u64>) -> Vec<Alert> {
             tags: [].into(),
             processes: Vec::new(),
         })
+        .map(Outgoing::from)
         .collect()
 }
 

@@ -1,5 +1,6 @@
 //! The log of an incident, as a user may read it.
 
+use tiercel_proto::response::Requester;
 use tiercel_rest::{self as rest, LogEntryKind};
 use tiercel_state::{Classification, Decision, Incident, IncidentEvent, LogEntry, rfc3339};
 
@@ -21,7 +22,8 @@ fn may_see(entry: &LogEntry, principal: &Principal) -> bool {
     let IncidentEvent::Responded { record, .. } = &entry.event else {
         return true;
     };
-    principal.access.scope.is_empty() || record.author == principal.author.to_string()
+    principal.access.scope.is_empty()
+        || matches!(&record.requester, Requester::Person { author, .. } if *author == principal.author.to_string())
 }
 
 fn describe_entry(entry: &LogEntry, incident: &Incident, principal: &Principal) -> rest::LogEntry {
@@ -50,8 +52,10 @@ fn describe_entry(entry: &LogEntry, incident: &Incident, principal: &Principal) 
         }
     }
     if let IncidentEvent::Responded { record, .. } = &entry.event {
-        described.author = Some(record.requester());
-        described.note.clone_from(&record.note);
+        described.author = Some(record.requester.to_string());
+        if let Requester::Person { note, .. } = &record.requester {
+            described.note.clone_from(note);
+        }
     }
     described
 }
@@ -84,7 +88,7 @@ fn describe_event(event: &IncidentEvent, incident: &Incident) -> (LogEntryKind, 
             format!(
                 "{}, asked by {}: {}",
                 agent.name,
-                record.requester(),
+                record.requester,
                 record.describe()
             ),
         ),

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::extract::State;
-use tiercel_proto::response::{Action, Target};
+use tiercel_proto::response::{Action, Outcome, Target};
 use tiercel_proto::v1::{self, agent_request, agent_response};
 use tiercel_rest as rest;
 use tiercel_state::{Change, UserAction};
@@ -39,10 +39,16 @@ pub(crate) async fn respond(
     Path(incident): Path<String>,
     Json(new): Json<rest::NewResponse>,
 ) -> Result<Json<rest::ResponseResult>, ApiError> {
-    let action = Action::parse(new.action.as_str())
-        .ok_or_else(|| ApiError::parameter("action", "is unknown", Action::NAMES.join(", ")))?;
-    let target = Target::parse(new.target.as_str())
-        .ok_or_else(|| ApiError::parameter("target", "is unknown", Target::NAMES.join(", ")))?;
+    let action = new
+        .action
+        .as_str()
+        .parse::<Action>()
+        .map_err(|_| ApiError::parameter("action", "is unknown", Action::NAMES.join(", ")))?;
+    let target = new
+        .target
+        .as_str()
+        .parse::<Target>()
+        .map_err(|_| ApiError::parameter("target", "is unknown", Target::NAMES.join(", ")))?;
     let (pid, started_boot_nanos) = running::parse_process_id(&new.process).ok_or_else(|| {
         ApiError::parameter("process", "is no ID", "the `id` of a running process")
     })?;
@@ -86,8 +92,8 @@ pub(crate) async fn respond(
             .response
             .as_ref()
             .and_then(|offer| offer.ticket),
-        action: action.to_string(),
-        target: target.to_string(),
+        action: action.into(),
+        target: target.into(),
         pid,
         started_boot_nanos,
         requester: Some(requester),
@@ -118,7 +124,9 @@ pub(crate) async fn undo(
     let object = format!("request {} on {}", new.id, host.name);
     let before = format!(
         "incident {}: {} {}",
-        host.incident, active.action, active.target
+        host.incident,
+        running::name_of::<Action>(active.action),
+        active.target_description
     );
     let change = Change::new("undo response", object, before, &requester.note);
     apply_user_action(&api, &principal, UserAction::RecordOnce(change)).await?;
@@ -237,7 +245,7 @@ impl Host {
             .commands
             .retain(|command| !self.has_scope || self.lists(command));
         Ok(Json(rest::ResponseResult {
-            result: decided.result.as_str().into(),
+            result: running::name_of::<Outcome>(decided.outcome).into(),
             text: decided.text,
             commands: decided.commands,
             processes: decided.processes,

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use tiercel_alert::Timestamp;
+use tiercel_proto::response::{Action, Target};
 use tiercel_proto::v1::{self, OriginFields, agent_request, agent_response};
 use tiercel_rest as rest;
 use tiercel_state::{SenderKind, rfc3339};
@@ -129,10 +130,16 @@ fn describe(process: v1::RunningProcess, agent: &str, alerts: &[&Alerted]) -> re
         id: format!("{}-{}", process.pid, process.started_boot_nanos),
         targets: process
             .targets
-            .iter()
-            .map(|it| it.as_str().into())
+            .into_iter()
+            .flat_map(Target::try_from)
+            .map(|target| target.name().into())
             .collect(),
     }
+}
+
+/// Returns the API name of a protobuf enum value, or `unknown` for one from a newer agent.
+pub(super) fn name_of<T: TryFrom<i32> + Into<&'static str>>(number: i32) -> &'static str {
+    T::try_from(number).map_or("unknown", Into::into)
 }
 
 /// Returns the PID and the start time in the ID of a running process.
@@ -148,8 +155,8 @@ fn describe_offer(api: &Api, agent: &str, offer: Option<v1::ResponseOffer>) -> r
     let now_micros = api.view.now().0.saturating_mul(1_000);
     let active = offer.active.into_iter().map(|active| rest::ActiveAction {
         id: active.id,
-        action: active.action.as_str().into(),
-        target: active.target,
+        action: name_of::<Action>(active.action).into(),
+        target: active.target_description,
         requester: active.requester,
         expires_at: time_text(
             now_micros.saturating_add(active.remaining_seconds.saturating_mul(1_000_000)),
@@ -158,7 +165,12 @@ fn describe_offer(api: &Api, agent: &str, offer: Option<v1::ResponseOffer>) -> r
     rest::HostResponse {
         hostname: agent.to_owned(),
         enabled,
-        actions: offer.actions.iter().map(|it| it.as_str().into()).collect(),
+        actions: offer
+            .actions
+            .into_iter()
+            .flat_map(Action::try_from)
+            .map(|action| action.name().into())
+            .collect(),
         dry_run: Some(offer.dry_run).filter(|it| !it.is_empty()),
         problem: Some(offer.problem).filter(|it| !it.is_empty()),
         active: active.collect(),

@@ -9,6 +9,7 @@ use expect_test::{Expect, expect};
 use tempfile::TempDir;
 use tiercel_alert::{Priority, Timestamp};
 use tiercel_disk::record;
+use tiercel_proto::response::{Action, Record, Requester};
 use tiercel_proto::{Generation, Lane, Sequence, v1};
 
 use super::{LIMITS, Simulation, alert};
@@ -663,4 +664,25 @@ fn error_names_the_unusable_directory() {
         )),
         "{error}"
     );
+}
+
+#[test]
+fn response_record_survives_a_kill() {
+    let rule = "Miner".to_owned();
+    let record = Record::new("a1".to_owned(), Action::Kill, Requester::Policy { rule });
+    let mut outgoing = alert(0, Priority::Notice, 10);
+    outgoing.response = Some(Box::new(record.clone()));
+
+    let mut simulation = Simulation::new(1 << 20);
+    simulation.spool().append(&[outgoing], Instant::now());
+    simulation.open();
+
+    let batch = simulation
+        .spool()
+        .next_batch(Lane::of(Priority::Notice), LIMITS, Instant::now())
+        .unwrap();
+    let Some(v1::item::Kind::Alert(message)) = &batch.items[0].kind else {
+        panic!("expected an alert: {batch:?}");
+    };
+    assert_eq!(message.response, Some(Box::new(record.into())));
 }

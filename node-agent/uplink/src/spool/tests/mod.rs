@@ -16,6 +16,7 @@ use tiercel_alert::{Alert, Priority, Timestamp};
 use tiercel_proto::{Lane, Sequence, v1};
 
 use super::{Batch, BatchLimits, Spool, SpoolOptions, StreamId};
+use crate::Outgoing;
 
 const LIMITS: BatchLimits = BatchLimits {
     items_max: 7,
@@ -23,8 +24,8 @@ const LIMITS: BatchLimits = BatchLimits {
 };
 
 /// Returns an alert that is identified by its time, with a text of this size.
-fn alert(number: u64, priority: Priority, size: usize) -> Alert {
-    Alert {
+fn alert(number: u64, priority: Priority, size: usize) -> Outgoing {
+    Outgoing::from(Alert {
         time: Timestamp(number),
         rule: format!("rule {}", number % 3).into(),
         priority,
@@ -34,7 +35,7 @@ fn alert(number: u64, priority: Priority, size: usize) -> Alert {
         fields: Vec::new(),
         tags: [].into(),
         processes: Vec::new(),
-    }
+    })
 }
 
 /// The model of the cluster: the next sequence of each stream, and the counted alerts.

@@ -1,0 +1,32 @@
+//! What the agent hands to the uplink.
+
+use tiercel_alert::Alert;
+use tiercel_proto::response::Record;
+use tiercel_proto::v1;
+
+/// An alert on its way to the spool.
+#[derive(Debug, Clone)]
+pub struct Outgoing {
+    pub alert: Alert,
+    /// The response record that the alert describes, if any. Both are stored and acked as one item.
+    pub response: Option<Box<Record>>,
+}
+
+impl From<Alert> for Outgoing {
+    fn from(alert: Alert) -> Self {
+        Self {
+            alert,
+            response: None,
+        }
+    }
+}
+
+impl From<&Outgoing> for v1::Alert {
+    fn from(outgoing: &Outgoing) -> Self {
+        let record = outgoing.response.as_deref().cloned();
+        Self {
+            response: record.map(|record| Box::new(record.into())),
+            ..Self::from(&outgoing.alert)
+        }
+    }
+}
