@@ -1,21 +1,17 @@
 # Unexpected network connections and listeners.
 
-- macro: expected_pool_client
-  condition: (never_true)
-
 # This rule comes first, because "Unexpected outbound connection" matches the same events and would hide it.
 - rule: Connection to a port of mining pools
   desc: >
     A program in a container or outside the system directories connected to a public address on a port that mining pools
     use. Miners often change their name, but not the port.
-    False positives: game and chat services on the same ports. Add them to expected_pool_client.
+    False positives: game and chat services on the same ports.
     What to do: check the CPU usage of the process, which is high for miners.
   condition: >
     (connection_opened or address_changed)
     and fd.sport in (miner_pool_ports)
     and not fd.snet in (private_networks)
     and (in_container or not run_from_system_directory)
-    and not expected_pool_client
   output: Connection to a port of mining pools | connection=%fd.name domain=%fd.sip.name user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: ERROR
   tags: [host, container, network, mitre_impact, mitre_command_and_control, T1496, T1571]
@@ -28,12 +24,9 @@
       - {evt.type: connect, evt.rawres: 0, fd.typechar: '4', fd.sip: 10.0.0.7, fd.snet: 10.0.0.7, fd.sport: 3333, proc.name: app, proc.exepath: /srv/app, container.id: host}
 
 # Processes whose connections to public addresses are checked. To use the rule as an allow list, replace the macro with
-# (in_container), or with (succeeded) for all processes, and define expected_outbound.
+# (in_container), or with (succeeded) for all processes.
 - macro: watched_outbound
   condition: (is_shell or proc.name in (offline_programs) or proc.exepath pmatch (scratch_directories) or is_helper_of_web_server or (run_by_database_server and not proc.name in (database_servers)))
-
-- macro: expected_outbound
-  condition: (never_true)
 
 - rule: Unexpected outbound connection
   desc: >
@@ -41,7 +34,7 @@
     temporary directory, or a child of a web or database server. This can be data exfiltration or a connection to a
     command server.
     False positives: scripts that use the network redirection of the shell, and custom agents. Add addresses to
-    expected_outbound_networks, or a condition to expected_outbound. The macro watched_outbound defines which processes
+    expected_outbound_networks, or add an exception. The macro watched_outbound defines which processes
     are checked.
     What to do: identify the owner of the address and check the parent process.
   condition: >
@@ -51,7 +44,6 @@
     and not fd.snet in (private_networks)
     and not fd.snet in (expected_outbound_networks)
     and not fd.sport = 53
-    and not expected_outbound
   output: Unexpected outbound connection | connection=%fd.name domain=%fd.sip.name protocol=%fd.l4proto user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: WARNING
   tags: [host, container, network, mitre_command_and_control, mitre_exfiltration, T1071, T1041]
@@ -63,22 +55,18 @@
       - {evt.type: connect, evt.rawres: 0, fd.typechar: '4', fd.sip: 10.1.2.3, fd.snet: 10.1.2.3, fd.sport: 443, proc.name: bash}
       - {evt.type: connect, evt.rawres: 0, fd.typechar: '4', fd.sip: 203.0.113.9, fd.snet: 203.0.113.9, fd.sport: 443, proc.name: apt, proc.exepath: /usr/bin/apt}
 
-- macro: expected_interpreter_listener
-  condition: (never_true)
-
 - rule: Interpreter listens on an unusual port
   desc: >
     A Python, Perl, Ruby, PHP or Node process or a shell tool accepts connections on an unusual port that other hosts
     can reach. This is typical of simple remote shells and file servers.
-    False positives: applications with their own port. Append it to expected_interpreter_ports, or add a condition to
-    expected_interpreter_listener.
+    False positives: applications with their own port. Append it to expected_interpreter_ports, or add an
+    exception.
     What to do: check the command line and the user. Do not connect to the port.
   condition: >
     evt.type = listen and succeeded and fd.typechar in ('4', '6')
     and (is_interpreter or is_shell or proc.name in (relay_tools) or proc.exepath pmatch (scratch_directories))
     and not fd.sip in ("127.0.0.1", "::1")
     and not fd.sport in (expected_interpreter_ports)
-    and not expected_interpreter_listener
   output: Interpreter listens on an unusual port | socket=%fd.name port=%fd.sport user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: NOTICE
   tags: [host, container, network, mitre_command_and_control, mitre_persistence, T1571, T1059]
@@ -91,15 +79,12 @@
       - {evt.type: listen, fd.typechar: '4', fd.sip: 127.0.0.1, fd.sport: 31337, proc.name: python3, proc.exepath: /usr/bin/python3.11}
       - {evt.type: listen, fd.typechar: '4', fd.sip: 0.0.0.0, fd.sport: 22, proc.name: sshd, proc.exepath: /usr/sbin/sshd}
 
-- macro: expected_metadata_client
-  condition: (never_true)
-
 - rule: Cloud metadata service contacted by unexpected program
   desc: >
     A shell, an interpreter, a file transfer tool or a program in a temporary directory connected to the metadata
     service of the cloud provider, which issues credentials for the instance. Attackers use it directly or through
     server-side request forgery.
-    False positives: cloud agents written in Python, and start scripts. Add them to expected_metadata_client.
+    False positives: cloud agents written in Python, and start scripts.
     What to do: check the role of the instance and whether its credentials are used from other addresses.
   condition: >
     (connection_opened or address_changed)
@@ -107,7 +92,6 @@
     and (is_shell or proc.name in (file_transfer_tools) or proc.name in (relay_tools) or proc.exepath pmatch (scratch_directories) or run_by_web_server
          or (in_container and is_interpreter))
     and not run_by_configuration_manager
-    and not expected_metadata_client
   output: Cloud metadata service contacted by unexpected program | connection=%fd.name user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: WARNING
   tags: [host, container, network, mitre_credential_access, mitre_discovery, T1552.005]
@@ -119,15 +103,12 @@
       - {evt.type: connect, evt.rawres: 0, fd.typechar: '4', fd.sip: 169.254.169.254, fd.sport: 80, proc.name: amazon-ssm-agen, proc.exepath: /usr/bin/amazon-ssm-agent, container.id: host}
       - {evt.type: connect, evt.rawres: 0, fd.typechar: '4', fd.sip: 169.254.1.1, fd.sport: 80, proc.name: curl, proc.exepath: /usr/bin/curl, container.id: 0123456789ab}
 
-- macro: expected_reconnaissance_tool
-  condition: (never_true)
-
 - rule: Network reconnaissance tool started
   desc: >
     A scanner, sniffer or spoofing tool was started. Attackers use it to explore the network.
-    False positives: network administrators and scheduled scans. Add them to expected_reconnaissance_tool.
+    False positives: network administrators and scheduled scans.
     What to do: identify the login user and check whether the scan was planned.
-  condition: program_started and proc.name in (network_reconnaissance_tools) and not run_by_administration and not expected_reconnaissance_tool
+  condition: program_started and proc.name in (network_reconnaissance_tools) and not run_by_administration
   output: Network reconnaissance tool started | user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: NOTICE
   tags: [host, container, network, process, mitre_discovery, mitre_credential_access, T1046, T1040]
@@ -142,21 +123,17 @@
 - list: raw_socket_types
   items: [3, 2051, 524291, 526339, 10, 2058, 524298, 526346]
 
-- macro: expected_raw_socket
-  condition: (never_true)
-
 - rule: Raw socket opened by unexpected program
   desc: >
     A script or a program outside the system directories opened a raw or packet socket on the host. With it, the program
     can read and forge the packets of other processes, or wait for commands without an open port.
-    False positives: monitoring scripts that send pings. Add them to expected_raw_socket.
+    False positives: monitoring scripts that send pings.
     What to do: copy the program, and list the sockets with ss --raw --packet --processes.
   condition: >
     evt.type = socket and succeeded and not in_container
     and (evt.arg.domain contains AF_PACKET or (evt.arg.domain contains AF_INET and evt.arg.type in (raw_socket_types)))
     and (is_interpreter or not run_from_system_directory)
     and not run_by_administration and not is_container_runtime
-    and not expected_raw_socket
   output: Raw socket opened by unexpected program | domain=%evt.arg.domain type=%evt.arg.type protocol=%evt.arg.proto user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
   priority: WARNING
   tags: [host, network, mitre_credential_access, mitre_command_and_control, T1040, T1205.002]
@@ -167,17 +144,13 @@
       - {evt.type: socket, evt.arg.domain: AF_INET, evt.arg.type: '1', proc.name: x, proc.exepath: /tmp/x, container.id: host}
       - {evt.type: socket, evt.arg.domain: AF_PACKET, proc.name: dhclient, proc.exepath: /usr/sbin/dhclient, container.id: host}
 
-- macro: expected_ssh_client
-  condition: (never_true)
-
 - rule: SSH connection of a service account
   desc: >
     The account of a service connected to the SSH port of a host. Attackers move on with the keys that they have found.
-    False positives: replication, backups and deployments over SSH. Add them to expected_ssh_client.
+    False positives: replication, backups and deployments over SSH.
     What to do: check the logins on the other host, and which key was used.
   condition: >
     connection_opened and fd.sport = 22 and is_service_account and not user.name in (jenkins, git, gitlab-runner)
-    and not expected_ssh_client
   output: SSH connection of a service account | connection=%fd.name domain=%fd.sip.name user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
   priority: NOTICE
   tags: [host, container, network, mitre_lateral_movement, T1021.004]
@@ -188,19 +161,15 @@
       - {evt.type: connect, evt.rawres: 0, fd.typechar: '4', fd.sip: 10.0.0.7, fd.sport: 22, user.name: ann}
       - {evt.type: connect, evt.rawres: 0, fd.typechar: '4', fd.sip: 10.0.0.7, fd.sport: 443, user.name: www-data}
 
-- macro: expected_ssh_agent_client
-  condition: (never_true)
-
 - rule: SSH agent used by another account
   desc: >
     A service account, or root without a login, connected to the socket of a forwarded SSH agent. It can log in wherever
     the owner of the agent can.
-    False positives: deployment tools that pass an agent on. Add them to expected_ssh_agent_client.
+    False positives: deployment tools that pass an agent on.
     What to do: find the owner of the socket, end the session, and check their logins on other hosts.
   condition: >
     evt.type = connect and succeeded and fd.typechar = u and fd.name glob '*/ssh-*/agent.*'
     and (is_service_account or (user.uid = 0 and user.loginuid = -1 and not in_container and not proc.aname in (sshd, sshd-session, sudo)))
-    and not expected_ssh_agent_client
   output: SSH agent used by another account | socket=%fd.name user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
   priority: WARNING
   tags: [host, container, network, mitre_lateral_movement, T1563.001]
@@ -211,22 +180,18 @@
     quiet:
       - {evt.type: connect, fd.typechar: u, fd.name: 'ffff1->ffff2 /tmp/ssh-Xa1/agent.812', user.uid: 0, user.loginuid: 0}
 
-- macro: expected_tunnel
-  condition: (never_true)
-
 - rule: Tunnel into the network opened
   desc: >
     SSH was started with a reverse tunnel, a SOCKS proxy or a tunnel device, a tool for tunnels was started outside of a
     service, or a program in a temporary directory opened such a device. Others can then reach the network behind the
     firewall.
-    False positives: administrators and remote support. Add them to expected_tunnel.
+    False positives: administrators and remote support.
     What to do: find out who owns the other end, and end the process.
   condition: >
     ((program_started and proc.name in (ssh, autossh) and proc.args regex '(.* )?-[46ACNTfgnqv]*[RDw] ?[][0-9*a-z.:]*[0-9].*')
       or (program_started and proc.name in (chisel, frpc, ngrok, gost, gs-netcat, iodine, tmate, cloudflared) and (origin.kind in (login, job) or is_below_web_server))
       or (file_opened_to_write and fd.name = /dev/net/tun and proc.exepath pmatch (scratch_directories)))
     and not run_by_administration
-    and not expected_tunnel
   output: Tunnel into the network opened | user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
   priority: NOTICE
   tags: [host, container, network, mitre_command_and_control, T1572]

@@ -315,20 +315,16 @@
       - - {evt.type: connect, evt.rawres: 0, fd.typechar: '4', fd.sip: 10.0.0.7, proc.name: python3, proc.key: a}
         - {evt.type: execve, proc.name: bash, proc.args: '-i', proc.akey: [a], after: 6s}
 
-- macro: expected_port_scanner
-  condition: (never_true)
-
 - correlation: Port scan
   desc: >
     The processes of one tree tried 100 ports of one address within a minute. Scans with raw sockets are not seen.
-    False positives: vulnerability scanners, and clients of passive FTP. Add them to expected_port_scanner.
+    False positives: vulnerability scanners, and clients of passive FTP.
     What to do: check who has started the process, and what the target has open.
   within: 1m
   by: [proc.tree, fd.sip]
   steps:
     - condition: >
         evt.type = connect and fd.typechar in ('4', '6') and fd.sport < 32768
-        and not expected_port_scanner
       count: 100
       distinct: [fd.sport]
   output: Port scan | target=%fd.sip ports=%correlation.count user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name exe=%proc.exepath pid=%proc.pid parent=%proc.pname gparent=%proc.aname[2]
@@ -390,14 +386,11 @@
     quiet:
       - - {repeat: 30, evt.type: execve, proc.name: ping, proc.args: -c1 10.0.0.1, proc.tree: a}
 
-- macro: expected_proxy
-  condition: (never_true)
-
 - correlation: Connections relayed by unexpected program
   desc: >
     A relay tool or a program in a temporary directory listened on a port, and then connected to another host. Attackers
     use such proxies to reach further networks.
-    False positives: port forwarding by administrators. Add them to expected_proxy.
+    False positives: port forwarding by administrators.
     What to do: find the clients of the port, and what they have reached.
   within: 1h
   by: [proc.tree, proc.exepath]
@@ -405,7 +398,6 @@
     - condition: evt.type = listen and succeeded and fd.typechar in ('4', '6') and is_improvised_relay
     - condition: >
         connection_opened and is_improvised_relay and not fd.sip in ("127.0.0.1", "::1") and not fd.sport = 53
-        and not expected_proxy
   output: Connections relayed by unexpected program | listener=%step1.fd.name connection=%fd.name user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
   priority: NOTICE
   tags: [host, container, network, mitre_command_and_control, T1090]
