@@ -173,7 +173,8 @@ fn every_member_shows_who_started_a_process() {
     }
 
     // Each hook that the kernel lacks has one entry that says what is not monitored.
-    let agent = cluster.get(0, "/api/v1/agents/web-1").unwrap();
+    let listed = || cluster.get(0, "/api/v1/agents/web-1").ok();
+    let agent = wait_for("the first heartbeat", LIMIT, listed).unwrap();
     println!("{agent:#}");
     assert_eq!(
         agent["not_monitored"].as_array().map(Vec::len),

@@ -257,6 +257,8 @@ fn all_members_are_replaced_under_load_while_the_archive_is_down() {
 
         // The history of each new member has the same alerts as the archive.
         for id in members {
+            let has_all = || (stats(&bench, id).totals.records >= acked).then_some(());
+            wait_until("the member to store the last alerts", has_all).await;
             let history = bench.node(id).history.as_ref().unwrap().backend();
 
             // Read the IDs of all alerts, page by page.

@@ -338,6 +338,8 @@ fn previous_quorum_runs_until_it_meets_the_recovered_cluster() {
             );
         }
 
+        wait_until("node 1 to lead", || bench.node(1).cluster.leads().ok()).await;
+
         // In the list of members that each agent receives, the new cluster names the old one as its
         // ancestor. It never saw sequence 1 of web-1, so it asks for that before it accepts
         // sequence 2.

@@ -34,7 +34,7 @@ fn nothing_that_matches_goes_out_after_a_silence_is_acknowledged() {
         for id in bench.ids() {
             bench.start_with(id, receiver.receivers()).await;
         }
-        let leader = bench.leader().await;
+        let leader = bench.settle().await;
         let follower = bench.ids().into_iter().find(|id| *id != leader).unwrap();
 
         // The first attempt fails, so the notification about `noise` stays pending.

@@ -81,7 +81,7 @@ pub struct Cluster {
 }
 
 impl Cluster {
-    /// Starts all members and waits for a leader.
+    /// Starts all members and waits until each one has a leader.
     ///
     /// # Errors
     /// Fails if no leader is elected in time; the message contains the logs.
@@ -125,9 +125,14 @@ impl Cluster {
             api,
             replacements: 0,
         };
-        cluster
-            .wait_for_leader(ELECTION_LIMIT)
-            .with_context(|| cluster.log_tails())?;
+
+        // A member reports the leader role before it accepts proposals, and before its followers
+        // know about it. A linearizable read needs both.
+        for position in 0..cluster.len() {
+            let read = || cluster.get(position, "/api/v1/counters");
+            wait_for_success("every member to have a leader", ELECTION_LIMIT, read)
+                .with_context(|| cluster.log_tails())?;
+        }
         Ok(cluster)
     }
 

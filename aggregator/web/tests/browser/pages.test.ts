@@ -2,7 +2,7 @@
 import { execFileSync } from "node:child_process";
 import { readFileSync } from "node:fs";
 import type { Browser, Page } from "playwright-core";
-import { afterAll, afterEach, beforeAll, expect, test } from "vitest";
+import { afterAll, afterEach, beforeAll, expect, test, vi } from "vitest";
 import { DAY_ALERTS } from "./alerts";
 import {
   checkAccessibility,
@@ -105,7 +105,8 @@ test("a link shows the same to somebody else, who cannot change it", async () =>
     await window.getByRole("article").getByRole("heading").allInnerTexts(),
     await window.getByRole("search").innerText(),
   ];
-  expect(await shown(viewer)).toEqual(await shown(page));
+  // The table and each section load independently, in both windows.
+  await vi.waitFor(async () => expect(await shown(viewer)).toEqual(await shown(page)), 20_000);
   const denied = "Requires the role analyst. You have the role viewer.";
   const note = viewer.getByRole("button", { name: /Note/ });
   expect(await note.isDisabled()).toBe(true);
