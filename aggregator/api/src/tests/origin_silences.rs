@@ -356,6 +356,29 @@ async fn options_must_suit_the_origin() {
 }
 
 #[tokio::test]
+async fn mistyped_addresses_and_hosts_are_reported() {
+    let mut scenario = Scenario::new();
+    scenario.send(&recorded("deployment", &[]));
+    for address in ["*", "**", "laptop.example.org", "192.0.2.0/24"] {
+        check_rejected(
+            &scenario,
+            json!({"addresses": [address]}),
+            "invalid address",
+        )
+        .await;
+    }
+
+    let incidents = scenario.incidents(&[]).await;
+    let proposal = propose(&scenario, &incidents, json!({"hosts": ["wbe-1"]})).await;
+    assert!(
+        items(&proposal["warnings"])
+            .iter()
+            .any(|it| text(it).starts_with("host ")),
+        "{proposal}"
+    );
+}
+
+#[tokio::test]
 async fn job_that_names_its_host_takes_one_silence() {
     let run = |host: &str, target: &str| {
         let name = json!({"origin.name": format!("backup --to /srv/{target}")});

@@ -232,7 +232,7 @@ fn derive(
     Ok(rest::SilenceProposal {
         description: describe(&matchers),
         matchers: matchers.iter().map(ToString::to_string).collect(),
-        warnings: activity.warnings(origin, &rules),
+        warnings: activity.warnings(origin, &rules, &matchers),
         // A correlation has no condition to append to.
         rule_file: rule_file::write(&rules, &tests).filter(|_| rules.is_disjoint(correlations)),
         rules: rules.into_iter().collect(),
@@ -601,6 +601,9 @@ impl Activity {
                     "leave it out",
                 )
             })?;
+            addresses
+                .iter()
+                .try_for_each(|it| check_address_pattern(it))?;
             *test = any_pattern("origin.address", "addresses", addresses)?;
         }
 
@@ -614,11 +617,21 @@ impl Activity {
     }
 
     /// Describes what a silence for these rules leaves out, and why its origin may be weak.
-    fn warnings(&self, origin: &Origin, rules: &BTreeSet<String>) -> Vec<String> {
+    fn warnings(
+        &self,
+        origin: &Origin,
+        rules: &BTreeSet<String>,
+        matchers: &[Matcher],
+    ) -> Vec<String> {
         let uncovered = self.all_rules.difference(rules);
         let mut warnings = Vec::from_iter(
             uncovered.map(|rule| format!("\"{rule}\" is not covered and will still alert")),
         );
+        if let Some(hosts) = matchers.iter().find(|it| it.parts().0 == "hostname")
+            && let Some(host) = self.selected.hostnames.iter().find(|it| !hosts.accepts(it))
+        {
+            warnings.push(format!("host {host} is not covered and will still alert"));
+        }
         if self.has_other_selectors {
             warnings.push("alerts from other users or event sources are not covered".to_owned());
         }
@@ -657,6 +670,22 @@ fn any_of(field: &'static str, values: &BTreeSet<String>) -> Test {
         operator,
         value,
     }
+}
+
+/// Rejects host names, which would never match, and a lone `*`, which would also match logins
+/// without an address, such as the console.
+fn check_address_pattern(pattern: &str) -> Result<(), ApiError> {
+    let is_allowed = |it: char| it.is_ascii_hexdigit() || ".:*".contains(it);
+    if pattern.contains(['.', ':']) && pattern.trim().chars().all(is_allowed) {
+        return Ok(());
+    }
+
+    let hint = "IP addresses, where * matches any text, as in 192.0.2.*";
+    Err(ApiError::parameter(
+        "addresses",
+        format!("invalid address `{pattern}`"),
+        hint,
+    ))
 }
 
 /// Returns a test for the user's patterns in a request parameter. `*` matches any text.
