@@ -87,7 +87,8 @@ impl Authenticator {
         let tokens = tokens.collect();
 
         let agent_token = settings.agent_token_file.as_ref().and_then(|path| {
-            let read = token::read_token_file(path).context("failed to load `agent_ca.token_file`");
+            let read =
+                token::read_join_token_file(path).context("failed to load `agent_ca.token_file`");
             Some(sha256(&read.map_err(|error| errors.push(error)).ok()?))
         });
 

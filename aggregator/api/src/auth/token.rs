@@ -26,10 +26,24 @@ pub enum TokenError {
         path.display()
     )]
     TooShort { path: PathBuf, length: usize },
+    /// Agents would parse the text after the colon as a CA certificate.
+    #[error("invalid token file {}: a join token must not contain `:`", path.display())]
+    Colon { path: PathBuf },
+}
+
+/// Reads the join token that a member preloads.
+pub(super) fn read_join_token_file(path: &Path) -> Result<String, TokenError> {
+    let token = read_token_file(path)?;
+    if token.contains(':') {
+        return Err(TokenError::Colon {
+            path: path.to_owned(),
+        });
+    }
+    Ok(token)
 }
 
 /// Reads a token without the white space around it, and checks its length.
-pub(super) fn read_token_file(path: &Path) -> Result<String, TokenError> {
+fn read_token_file(path: &Path) -> Result<String, TokenError> {
     let text = std::fs::read_to_string(path).map_err(|source| TokenError::Read {
         path: path.to_owned(),
         source,
@@ -97,6 +111,14 @@ impl Token {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn join_token_with_a_colon_is_rejected() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(&file, "0123456789:abcdef0123").unwrap();
+        let error = read_join_token_file(file.path()).unwrap_err();
+        assert!(matches!(error, TokenError::Colon { .. }), "{error}");
+    }
 
     #[test]
     fn only_the_whole_token_matches() {
