@@ -471,6 +471,8 @@ test("logging out ends the session on every member", async () => {
   await page.getByRole("button", { name: "Log out", exact: true }).click();
   await page.getByLabel("Password").waitFor();
   const statuses = members.map(async ({ url }) => {
+    // A follower checks sessions against its own state. A linearizable read makes it catch up.
+    await copied.request.get(`${url}/api/v1/counters`).catch(() => null);
     const response = await copied.request.get(`${url}/api/v1/session`).catch(() => null); // one member has failed
     return response?.status();
   });
