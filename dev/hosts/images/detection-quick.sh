@@ -7,7 +7,7 @@ packages+=(
 # Workloads start the other services that they need.
 enable_only() { # enable_only SERVICE...
   rm -rf /etc/systemd/system/*.wants /etc/cron.d/*
-  systemctl enable "$@"
+  systemctl enable --quiet "$@"
 }
 
 customize() { enable_only ssh; }
