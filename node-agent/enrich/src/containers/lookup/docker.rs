@@ -1,8 +1,10 @@
 //! Client for the Docker Engine API, which Docker and podman provide on a Unix socket.
 
-use std::path::Path;
+use std::collections::HashMap;
+use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, bail};
+use parking_lot::Mutex;
 use reqwest::{Client, StatusCode};
 use serde::de::DeserializeOwned;
 use tiercel_agent_host::host_files::host_path;
@@ -32,25 +34,45 @@ pub(super) async fn inspect(engine: Engine, socket: &Path, id: &str) -> anyhow::
     )))
 }
 
-/// Returns metadata from the files of the Docker daemon while it starts the container; see
-/// [`docker_state`].
-pub(super) async fn inspect_files(
-    socket: &Path,
-    id: &str,
-) -> anyhow::Result<Option<Box<ContainerDetails>>> {
-    let client = client(socket)?;
-    let daemon: Option<Daemon> = get(&client, "/info").await?;
-    let root = daemon
-        .map(|daemon| daemon.docker_root_dir)
-        .unwrap_or_default();
-    let Some(container) = docker_state::read(&host_path(Path::new(&root)), id) else {
-        return Ok(None);
-    };
+/// The data directory of each Docker daemon, by socket.
+///
+/// It is cached because Docker runs several programs to answer `/info`. On a busy host, that can take
+/// longer than events wait for metadata.
+#[derive(Debug, Default)]
+pub(super) struct DataRoots(Mutex<HashMap<PathBuf, PathBuf>>);
 
-    let image = image_of(&client, &container).await;
-    Ok(Some(Box::new(
-        container.into_details(Engine::Docker, image),
-    )))
+impl DataRoots {
+    /// Returns metadata from the daemon's files while it starts the container; see [`docker_state`].
+    pub(super) async fn inspect_files(
+        &self,
+        socket: &Path,
+        id: &str,
+    ) -> anyhow::Result<Option<Box<ContainerDetails>>> {
+        let client = client(socket)?;
+        let cached = self.0.lock().get(socket).cloned();
+        let container = match cached.and_then(|root| docker_state::read(&root, id)) {
+            Some(container) => Some(container),
+            // The daemon may have restarted with another directory.
+            None => docker_state::read(&self.refresh(&client, socket).await?, id),
+        };
+        let Some(container) = container else {
+            return Ok(None);
+        };
+
+        let image = image_of(&client, &container).await;
+        Ok(Some(Box::new(
+            container.into_details(Engine::Docker, image),
+        )))
+    }
+
+    async fn refresh(&self, client: &Client, socket: &Path) -> anyhow::Result<PathBuf> {
+        let daemon: Option<Daemon> = get(client, "/info").await?;
+        let daemon = daemon.context("the server has no /info")?;
+
+        let root = host_path(Path::new(&daemon.docker_root_dir));
+        self.0.lock().insert(socket.to_owned(), root.clone());
+        Ok(root)
+    }
 }
 
 /// Requests the tags and digests of a container's image. They are empty if the request fails: the

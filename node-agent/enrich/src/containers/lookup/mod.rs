@@ -140,6 +140,7 @@ impl Lookups {
             counters: Arc::clone(&counters),
             updates: sender,
             pods: pods.clone(),
+            docker_roots: docker::DataRoots::default(),
             concurrent: Semaphore::new(CONCURRENT_MAX),
         };
 
@@ -258,6 +259,7 @@ struct LookupContext {
     updates: mpsc::Sender<ContainerUpdate>,
     /// The pods of this node, if the Kubernetes API server is used.
     pods: Option<SharedPods>,
+    docker_roots: docker::DataRoots,
     /// Held during a query, not between attempts, so that requests for non-existent containers do
     /// not delay others.
     concurrent: Semaphore,
@@ -365,7 +367,7 @@ impl LookupContext {
             if engine != Engine::Docker {
                 continue;
             }
-            match docker::inspect_files(&path, &request.id).await {
+            match self.docker_roots.inspect_files(&path, &request.id).await {
                 Ok(Some(details)) => {
                     self.send(request, Some(details.clone()), true).await;
                     return Some(details);

@@ -346,6 +346,32 @@ fn files_of_docker_are_used_while_a_container_starts() {
     );
 }
 
+#[tokio::test]
+async fn docker_data_root_is_cached_until_a_container_is_missing_from_it() {
+    let directory = tempfile::tempdir().unwrap();
+    let socket = directory.path().join("docker.sock");
+    let start_daemon = |root: &str, id: &str| {
+        let root = directory.path().join(root);
+        let files = root.join("containers").join(id);
+        let container = r#"{"Name": "/web", "Image": "", "Config": {"Image": "web"}}"#;
+        std::fs::create_dir_all(&files).unwrap();
+        std::fs::write(files.join("config.v2.json"), container).unwrap();
+        std::fs::write(files.join("hostconfig.json"), "{}").unwrap();
+        busy_docker(socket.clone(), &root);
+    };
+    let roots = docker::DataRoots::default();
+    let is_found = async |id| roots.inspect_files(&socket, id).await.unwrap().is_some();
+
+    start_daemon("old", ID);
+    assert!(is_found(ID).await);
+
+    std::fs::remove_file(&socket).unwrap();
+    assert!(is_found(ID).await, "a cached root needs no daemon");
+
+    start_daemon("new", SANDBOX);
+    assert!(is_found(SANDBOX).await);
+}
+
 #[test]
 fn missing_socket_causes_no_delay() {
     let sockets = only(Engine::Docker, Path::new("/nonexistent/docker.sock"));
