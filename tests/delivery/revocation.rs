@@ -3,13 +3,14 @@
 #![expect(clippy::unwrap_used, reason = "tests panic on errors")]
 
 use std::fs;
+use std::net::SocketAddr;
 use std::process::Command;
 use std::time::Duration;
 
 use serde_json::{Value, json};
 use tiercel_tests::harness::{
     Agent, AgentSetup, Cluster, ClusterSetup, Host, Pki, Scratch, WebhookReceiver, binary,
-    run_bounded, unshare_root_option, wait_for,
+    free_address, run_bounded, unshare_root_option, wait_for,
 };
 use tiercel_tls::{Role, TlsFiles};
 
@@ -89,13 +90,17 @@ impl Fleet {
     /// Starts an agent named `web` whose certificate is `DIRECTORY.pem`, and that first connects to
     /// this member.
     fn agent(&self, directory: &str, member: usize, join: Value) -> Agent {
+        self.agent_of(self.cluster.ingest_addresses()[member], directory, join)
+    }
+
+    fn agent_of(&self, aggregator: SocketAddr, directory: &str, join: Value) -> Agent {
         let own = self.scratch.join(&format!("{directory}.pem"));
         let tls = TlsFiles {
             ca: self.scratch.join("pki/ca.pem"),
             certificate: own.clone(),
             key: own,
         };
-        let uplink = Some((vec![self.cluster.ingest_addresses()[member]], tls));
+        let uplink = Some((vec![aggregator], tls));
         let setup = AgentSetup {
             rules: Vec::new(),
             scope: json!({}),
@@ -207,6 +212,16 @@ fn revoked_agent_is_shut_out_of_every_member_until_it_joins_with_a_new_token() {
     )
     .unwrap();
     wait_for_state(&fleet.agent("third", 0, Value::Null), REFUSED);
+}
+
+#[test]
+fn agent_that_joined_but_never_connected_is_revoked_without_force() {
+    let fleet = Fleet::start("revoke-unconnected");
+    let join = json!({"server": fleet.cluster.api_addresses()[0], "token_file": fleet.scratch.join("shared")});
+    let _node = fleet.agent_of(free_address().unwrap(), "node", join);
+
+    fleet.expect("tiercelctl cluster audit", "join agent");
+    fleet.expect("tiercelctl revoke agent web", "revoked");
 }
 
 #[test]

@@ -97,6 +97,9 @@ pub struct Change {
 }
 
 impl Change {
+    /// The action of an agent that joins. The object is the agent's name.
+    pub const JOIN_AGENT: &str = "join agent";
+
     /// Describes a change. Long texts are truncated.
     pub fn new(
         action: &str,

@@ -258,7 +258,7 @@ async fn check_token(
         return Ok(Admission {
             proof,
             author: Author::new(AuthorKind::Token, KUBERNETES),
-            action: UserAction::Record(Change::new("join agent", agent, "", "")),
+            action: UserAction::Record(Change::new(Change::JOIN_AGENT, agent, "", "")),
         });
     }
 

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use axum::extract::State;
 use tiercel_rest as rest;
-use tiercel_state::{Author, AuthorKind, NewRevocation, UserAction, rfc3339};
+use tiercel_state::{Author, AuthorKind, Change, NewRevocation, UserAction, rfc3339};
 use tiercel_tls::{Identity, Role};
 
 use crate::auth::{Principal, ensure_preloaded};
@@ -91,8 +91,13 @@ pub(crate) async fn revoke(
     let mut is_known = false;
     api.view.read(&mut |state| {
         let client = Author::new(AuthorKind::Certificate, name);
+        let is_join =
+            |change: &Change| &*change.action == Change::JOIN_AGENT && &*change.object == name;
         let was_seen = match role {
-            Role::Agent => state.agents().get(name).is_some(),
+            Role::Agent => {
+                state.agents().get(name).is_some()
+                    || state.audit_log().any(|entry| is_join(&entry.change))
+            }
             Role::Client => state.audit_log().any(|entry| entry.author == client),
             // The audit log has an entry for the removal of a member, which ends with its name.
             Role::Aggregator => state

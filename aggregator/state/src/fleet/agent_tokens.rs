@@ -128,7 +128,7 @@ impl AgentTokens {
                 let token = token.ok_or(UserActionError::Unknown)?;
                 token.uses = token.uses.map(|uses| uses.saturating_sub(1));
                 self.by_id.retain(|_, token| token.uses != Some(0));
-                Ok(Change::new("join agent", agent, "", ""))
+                Ok(Change::new(Change::JOIN_AGENT, agent, "", ""))
             }
         }
     }
