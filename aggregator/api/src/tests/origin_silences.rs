@@ -341,6 +341,7 @@ async fn proposal_with_an_oversized_matcher_is_rejected() {
     scenario.post_from_falco(&Vec::from_iter(alerts));
 
     check_rejected(&scenario, json!({}), "`ka.user.name` matcher would exceed").await;
+    check_rejected(&scenario, json!({}), "match part of the value").await;
 }
 
 #[tokio::test]

@@ -250,7 +250,11 @@ fn compile(rules: &BTreeSet<String>, tests: &[Test]) -> Result<Vec<Matcher>, Api
             "the `{}` matcher would exceed {TEXT_BYTES_MAX} bytes",
             test.field
         ),
-        hint: "choose fewer incidents, all hosts, or a host pattern such as web-*".to_owned(),
+        hint: match test.field {
+            "hostname" => "choose fewer incidents, all hosts, or a host pattern such as web-*",
+            _ => "choose fewer incidents, or match part of the value on the Silences page",
+        }
+        .to_owned(),
     };
     std::iter::once(&any_of("rule", rules))
         .chain(tests)
