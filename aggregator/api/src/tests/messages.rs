@@ -269,6 +269,33 @@ async fn link_silences_only_the_kubernetes_users_of_alerts_like_those_of_its_mes
     }
 }
 
+#[tokio::test]
+async fn link_refuses_to_create_more_than_100_silences() {
+    let alerts = (0..101).map(|number| {
+        let fields = json!({
+            "ka.user.name": format!("user-{number}"),
+            "ka.target.resource": "pods", "ka.target.namespace": "shop", "ka.target.name": "cart-0",
+        });
+        Alert {
+            source: "k8s_audit".into(),
+            ..alert(1, "api-1", "Warning", READ, &fields)
+        }
+    });
+    let mut scenario = Scenario::new();
+    scenario.post_from_falco(&Vec::from_iter(alerts));
+    let action = LinkAction::Silence {
+        rule: READ.into(),
+        hostname: "api-1".into(),
+        priority: Priority::Warning,
+        incident: Some(id(&scenario.incident("hostname = api-1").await)),
+    };
+
+    let request = scenario.server.anonymous().get(link(&scenario, action));
+    let page = request.send().await.unwrap().text().await.unwrap();
+
+    assert!(page.contains("more than 100 silences"), "{page}");
+}
+
 /// Returns the body with which PagerDuty reports that a person has acknowledged or resolved the
 /// incident with this key.
 fn pagerduty_event(event: &str, key: &str) -> String {
