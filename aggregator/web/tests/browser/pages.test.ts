@@ -400,7 +400,8 @@ const PATHS = [
 test.each(PATHS)("/%s is accessible", async (path) => {
   await page.goto(`/${path}`);
   await page.getByRole("main").waitFor();
-  await page.waitForTimeout(500); // sections load one by one
+  await page.waitForTimeout(500); // a section that is still loading shows a placeholder by then
+  await page.getByRole("status", { name: "Loading" }).first().waitFor({ state: "detached" });
   await checkAccessibility(page, path || "overview");
 });
 
