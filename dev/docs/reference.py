@@ -134,7 +134,7 @@ def commands():
 TEXT = r'"((?:[^"\\]|\\.|\\\n)*)"'
 METRIC = r'"((?:tiercel_a(?:gent|ggregator)|falcosecurity|falco|alertmanager|process)_[a-z0-9_]*[a-z0-9])"'
 # A list of names can share a description, as in `["a", "b"].map(|name| counter(name, "Text."))`.
-BEFORE_DESCRIPTION = r',\s*(?:(?:"\w+",\s*)*\]\s*\.map\(\|name\| \w+\(name, |description: )?'
+BEFORE_DESCRIPTION = r',\s*(?:(?:"\w+",\s*)*\]\s*\.map\(\|name\|[\s{]*\w+\(\s*name,\s*|description: )?'
 
 
 def metrics_of(directory):
