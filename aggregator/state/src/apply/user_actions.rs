@@ -51,12 +51,15 @@ impl State {
                 alerts,
             } => {
                 let before = self.dead_letters_len();
-                for id in notifications {
+                for &id in &notifications {
                     self.dead_letters.take(id);
                 }
                 self.archives.remove_dead_letters(&receiver, &alerts);
 
-                let discarded = format!("{} dead letters", before - self.dead_letters_len());
+                let count = before - self.dead_letters_len();
+                let mut ids = Vec::from_iter(notifications.iter().map(ToString::to_string));
+                ids.extend(alerts.iter().map(ToString::to_string));
+                let discarded = format!("{count} dead letters: {}", ids.join(", "));
                 Change::new("discard dead letters", receiver, discarded, "")
             }
             UserAction::RetryNow { receiver } => {
