@@ -6,7 +6,7 @@ use std::time::Duration;
 use serde_json::{Value, json};
 use tiercel_tests::harness::{
     Agent, AgentSetup, Cluster, ClusterSetup, Host, Pki, Scope, Scratch, WebhookReceiver,
-    missing_kernel_support, skip, tool, wait_for,
+    missing_kernel_support, relaunch_outside_login, skip, tool, wait_for,
 };
 use tiercel_tls::Role;
 
@@ -48,6 +48,9 @@ done
 #[test]
 fn logins_from_one_address_are_one_incident_whatever_their_processes_do() {
     const TEST: &str = "logins_from_one_address_are_one_incident_whatever_their_processes_do";
+    if relaunch_outside_login() {
+        return;
+    }
     let Some(sshd) = tool("sshd") else {
         return skip(TEST, "OpenSSH is missing, run `make setup`");
     };

@@ -360,7 +360,7 @@ fn each_switch_keeps_each_action_from_its_target() {
 
 #[test]
 fn stale_repeated_and_misdirected_requests_are_refused_and_recorded() {
-    if !can_begin_logins("response-forged") {
+    if relaunch_outside_login() {
         return;
     }
     let changes = json!({ "budget": { "per_hour": 2 } });

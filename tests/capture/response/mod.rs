@@ -14,7 +14,8 @@ use std::process::{Child, Command};
 
 use serde_json::{Value, json};
 use tiercel_tests::harness::{
-    Agent, AgentSetup, Scope, Scratch, binary, missing_kernel_support, run_bounded, skip, wait_for,
+    Agent, AgentSetup, Scope, Scratch, binary, missing_kernel_support, relaunch_outside_login,
+    run_bounded, skip, wait_for,
 };
 
 use crate::fleet::{Fleet, LIMIT};
@@ -155,16 +156,6 @@ fn wait_for_record(agent: &Agent, action: &str, result: &str, text: &str) -> Val
             agent.daemon().log_tail()
         )
     })
-}
-
-/// Skips a test that is run in a login, because no other login can begin within that one.
-fn can_begin_logins(test: &str) -> bool {
-    let has_no_login =
-        fs::read_to_string("/proc/self/loginuid").is_ok_and(|id| id == u32::MAX.to_string());
-    if !has_no_login {
-        skip(test, "it runs in a login; start it with systemd-run");
-    }
-    has_no_login
 }
 
 fn is_running(pid: u32) -> bool {

@@ -107,7 +107,7 @@ fn policy_without_its_rule_shows_in_health() {
 
 #[test]
 fn kill_includes_the_children_that_have_left() {
-    if !can_begin_logins("response-login") {
+    if relaunch_outside_login() {
         return;
     }
 

@@ -15,6 +15,7 @@ mod disk;
 mod event_counts;
 mod http;
 mod lab;
+mod login;
 mod network;
 mod pki;
 mod requirements;
@@ -37,6 +38,7 @@ pub use disk::SmallDisk;
 pub use event_counts::EventCounts;
 pub use http::{get, metric_sum, post};
 pub use lab::Lab;
+pub use login::relaunch_outside_login;
 pub use network::Network;
 pub use pki::Pki;
 pub use requirements::{
