@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
 
+use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use tempfile::TempDir;
 use tiercel_aggregator::agents;
 use tiercel_aggregator::dispatch::{self, Dispatch, archives};
@@ -695,6 +696,10 @@ impl Node {
 
 /// Runs a test in a runtime that supports actors.
 pub(crate) fn run(test: impl Future<Output = ()>) {
+    // The aggregator raises its limit too. A thousand agents need more than the usual 1,024 files.
+    let (_, hard_limit) = getrlimit(Resource::RLIMIT_NOFILE).expect("failed to get the limit");
+    setrlimit(Resource::RLIMIT_NOFILE, hard_limit, hard_limit).expect("failed to raise the limit");
+
     drop(
         tracing_subscriber::fmt()
             .with_env_filter("warn,openraft=off")

@@ -14,6 +14,7 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, SystemTime};
 
 use expect_test::expect_file;
+use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use reqwest::{Client, Method, RequestBuilder, StatusCode};
 use serde_json::{Value, json};
 use tiercel_aggregator_config::{ApiProxy, CurrentConfig, SharedConfig};
@@ -2043,6 +2044,10 @@ async fn pages_of_other_origins_cannot_change_anything() {
 
 #[tokio::test]
 async fn silent_connections_do_not_keep_out_operators() {
+    // The usual soft limit of 1,024 open files is too low for this test.
+    let (_, hard_limit) = getrlimit(Resource::RLIMIT_NOFILE).unwrap();
+    setrlimit(Resource::RLIMIT_NOFILE, hard_limit, hard_limit).unwrap();
+
     let server = TestServer::with_alerts(0);
     let address = server.url.strip_prefix("https://").unwrap();
 
