@@ -213,6 +213,8 @@ need_packages() {
     need rsyslogd rsyslog
     [ -n "$(find /usr/lib -path '*/rsyslog/lmnsd_ossl.so' -print -quit)" ] || missing+=(rsyslog-openssl)
     python3 -c 'import ensurepip' 2>/dev/null || missing+=(python3-venv)
+    # The OTLP collector links to it.
+    [[ $(ldconfig -p) == *libpython3.* ]] || missing+=(LIBPYTHON)
     need unshare util-linux
     need find findutils
     need pgrep procps
@@ -235,6 +237,7 @@ how_to_install() {
   local names=" ${missing[*]} "
   names=${names/ CLANG / clang llvm }
   names=${names/ CHROMIUM / chromium }
+  names=${names/ LIBPYTHON / libpython3 }
   names=${names/ DOCKER_CLI / docker-cli }
   names=${names/ CLICKHOUSE / clickhouse-server }
   if [ "$purpose" = build ] && command -v dnf >/dev/null; then
@@ -272,6 +275,7 @@ plan_packages() {
         ;;
       # The tests are faster with the headless shell.
       CHROMIUM) package=$(first_package chromium-headless-shell chromium) ;;
+      LIBPYTHON) package=$(apt-cache depends libpython3-stdlib | grep -o 'libpython3\.[0-9]*' | sort -u) ;;
       DOCKER_CLI) package=$(first_package docker-cli docker.io) ;;
       CLICKHOUSE) package=$(first_package clickhouse-server) || say "this distribution has no clickhouse-server" ;;
       mmdebstrap) packages+=(arch-test debian-archive-keyring gpg) ;;
