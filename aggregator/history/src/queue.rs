@@ -4,10 +4,9 @@
 //! entries. A writer whose disk has failed must not stop the cluster, so a full queue then drops
 //! alerts. They are a gap, which other members fill.
 
-use std::sync::Arc;
+use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-use parking_lot::{Condvar, Mutex, MutexGuard};
 use tiercel_state::ArchiveCursor;
 
 use crate::record::Row;
@@ -28,9 +27,11 @@ const SEARCH_WAIT_MAX: Duration = Duration::from_secs(1);
 
 #[derive(Debug)]
 pub(crate) struct Queue {
+    /// Not a `parking_lot` mutex, which may hand the lock directly to a notified thread. A writer that
+    /// isn't being scheduled would then block the state machine and searches.
     state: Mutex<QueueState>,
     changed: Condvar,
-    progress_at: Arc<Mutex<Instant>>,
+    progress_at: Arc<parking_lot::Mutex<Instant>>,
 }
 
 #[derive(Debug, Default)]
@@ -72,7 +73,10 @@ pub(crate) struct Work {
 
 impl Queue {
     /// Creates the queue for the alerts after `latest`.
-    pub(crate) fn new(latest: ArchiveCursor, progress_at: Arc<Mutex<Instant>>) -> Self {
+    pub(crate) fn new(
+        latest: ArchiveCursor,
+        progress_at: Arc<parking_lot::Mutex<Instant>>,
+    ) -> Self {
         Self {
             state: Mutex::new(QueueState {
                 latest,
@@ -86,7 +90,7 @@ impl Queue {
 
     /// Adds the alerts of a log entry, unless the history already has them, as after a restart.
     pub(crate) fn push(&self, rows: impl Iterator<Item = Row>) {
-        let mut state = self.state.lock();
+        let mut state = self.lock();
         let is_dropping = state.is_closed || self.overflows(&state);
         let was_empty = state.rows.is_empty();
         let latest = state.latest;
@@ -108,7 +112,7 @@ impl Queue {
 
     /// Continues after this position. Alerts up to there that were not pushed become a gap.
     pub(crate) fn skip_to(&self, latest: ArchiveCursor) {
-        let mut state = self.state.lock();
+        let mut state = self.lock();
         if latest > state.latest {
             state.latest = latest;
             state.requested.skips += 1;
@@ -119,7 +123,7 @@ impl Queue {
     /// Returns the latest position if the writer is stalled or has not yet recorded a gap. Searches
     /// then cannot expect to see the alerts up to that position soon.
     pub(crate) fn out_of_reach(&self) -> Option<ArchiveCursor> {
-        let state = self.state.lock();
+        let state = self.lock();
         (state.requested.skips > state.done.skips || self.is_stalled(&state))
             .then_some(state.latest)
     }
@@ -133,9 +137,9 @@ impl Queue {
                 || state.awaited > state.searchable
                 || state.bytes >= CONGESTED_BYTES
         };
-        let mut state = self.state.lock();
-        self.wait(&mut state, pause, is_urgent);
-        self.wait(&mut state, timeout, |state| {
+        let mut state = self.lock();
+        state = self.wait(state, pause, is_urgent);
+        state = self.wait(state, timeout, |state| {
             is_urgent(state) || !state.rows.is_empty()
         });
 
@@ -161,7 +165,7 @@ impl Queue {
         } else {
             work.requests.flushes
         };
-        let mut state = self.state.lock();
+        let mut state = self.lock();
         state.searchable = work.latest;
         state.done = Requests {
             flushes,
@@ -173,7 +177,7 @@ impl Queue {
     /// Waits up to [`SEARCH_WAIT_MAX`] until the alerts queued so far are searchable. Doesn't wait for
     /// a congested or stalled writer, so that a flood can't slow down every search.
     pub(crate) fn wait_until_searchable(&self) {
-        let mut state = self.state.lock();
+        let mut state = self.lock();
         let goal = state.latest;
         if state.searchable >= goal || state.bytes >= CONGESTED_BYTES || self.is_stalled(&state) {
             return;
@@ -181,20 +185,18 @@ impl Queue {
 
         state.awaited = goal;
         self.changed.notify_all();
-        self.wait(&mut state, SEARCH_WAIT_MAX, |state| {
-            state.searchable >= goal
-        });
+        drop(self.wait(state, SEARCH_WAIT_MAX, |state| state.searchable >= goal));
     }
 
     /// Waits until all alerts that were added before are on disk. Returns false if the writer has
     /// stalled.
     pub(crate) fn flush(&self) -> bool {
-        let mut state = self.state.lock();
+        let mut state = self.lock();
         state.requested.flushes += 1;
         let goal = state.requested.flushes;
         self.changed.notify_all();
         loop {
-            self.wait(&mut state, Duration::from_secs(1), |state| {
+            state = self.wait(state, Duration::from_secs(1), |state| {
                 state.done.flushes >= goal
             });
             let is_done = state.done.flushes >= goal;
@@ -208,38 +210,38 @@ impl Queue {
 
     /// Whether further alerts are dropped.
     pub(crate) fn is_overflowing(&self) -> bool {
-        self.overflows(&self.state.lock())
+        self.overflows(&self.lock())
     }
 
     /// Whether the queue has at least this many bytes, and the writer is not stalled.
     pub(crate) fn exceeds(&self, bytes: usize) -> bool {
-        let state = self.state.lock();
+        let state = self.lock();
         state.bytes >= bytes && !self.is_stalled(&state)
     }
 
     pub(crate) fn latest(&self) -> ArchiveCursor {
-        self.state.lock().latest
+        self.lock().latest
     }
 
     /// Sets the result of the last write, and returns whether it has changed.
     pub(crate) fn set_write_error(&self, error: Option<String>) -> bool {
-        std::mem::replace(&mut self.state.lock().write_error, error.clone()) != error
+        std::mem::replace(&mut self.lock().write_error, error.clone()) != error
     }
 
     /// Returns the number of queued alerts, and why writes fail.
     pub(crate) fn status(&self) -> (usize, Option<String>) {
-        let state = self.state.lock();
+        let state = self.lock();
         (state.rows.len(), state.write_error.clone())
     }
 
     /// Closes the queue. Queued alerts are still written, and later ones are dropped.
     pub(crate) fn close(&self) {
-        self.state.lock().is_closed = true;
+        self.lock().is_closed = true;
         self.changed.notify_all();
     }
 
     pub(crate) fn is_closed(&self) -> bool {
-        self.state.lock().is_closed
+        self.lock().is_closed
     }
 
     fn overflows(&self, state: &QueueState) -> bool {
@@ -251,13 +253,18 @@ impl Queue {
     }
 
     /// Waits until `is_over` returns true, or for at most `timeout`.
-    fn wait(
+    fn wait<'a>(
         &self,
-        state: &mut MutexGuard<'_, QueueState>,
+        state: MutexGuard<'a, QueueState>,
         timeout: Duration,
         is_over: impl Fn(&QueueState) -> bool,
-    ) {
+    ) -> MutexGuard<'a, QueueState> {
         let must_wait = |state: &mut QueueState| !timeout.is_zero() && !is_over(state);
-        self.changed.wait_while_for(state, must_wait, timeout);
+        let result = self.changed.wait_timeout_while(state, timeout, must_wait);
+        result.unwrap_or_else(PoisonError::into_inner).0
+    }
+
+    fn lock(&self) -> MutexGuard<'_, QueueState> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
