@@ -144,7 +144,7 @@ fn find_script(request: &FileRequest) -> Option<File> {
         return found_by_others(request).next();
     };
 
-    find_in_root(&process, &request.path).or_else(|| {
+    let found = find_in_root(&process, &request.path).or_else(|| {
         let deleted = format!("{} (deleted)", request.path);
         let descriptors = fs::read_dir(process.join("fd")).ok()?.flatten();
         let mut paths = descriptors
@@ -154,7 +154,13 @@ fn find_script(request: &FileRequest) -> Option<File> {
             &paths
                 .find(|path| fs::read_link(path).is_ok_and(|link| link == Path::new(&deleted)))?,
         )
-    })
+    });
+
+    // A zombie is still in /proc, but has no root. The process may also have exited just now.
+    if found.is_none() && fs::read_link(process.join("root")).is_err() {
+        return found_by_others(request).next();
+    }
+    found
 }
 
 fn find(path: &Path) -> Option<File> {
@@ -187,5 +193,36 @@ fn digest(found: &File, size: u64) -> std::io::Result<String> {
             0 => return Ok(hex::encode(context.finish())),
             length => context.update(&buffer[..length]),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::process::Command;
+
+    use nix::sys::wait::{Id, WaitPidFlag, waitid};
+    use nix::unistd::Pid;
+
+    use super::*;
+
+    #[test]
+    fn script_of_a_zombie_is_found_through_its_parent() {
+        let script = tempfile::NamedTempFile::new().unwrap();
+        let mut zombie = Command::new("sh").arg(script.path()).spawn().unwrap();
+        let pid = Pid::from_raw(zombie.id().cast_signed());
+        waitid(Id::Pid(pid), WaitPidFlag::WEXITED | WaitPidFlag::WNOWAIT).unwrap();
+
+        let found = find_script(&FileRequest {
+            process: (zombie.id(), 0),
+            relatives: vec![std::process::id(), zombie.id()],
+            mount_namespace: 0,
+            path: script.path().display().to_string(),
+            executable: None,
+            bytes_max: u64::MAX,
+        });
+        zombie.wait().unwrap();
+
+        let inode = |file: &File| file.metadata().unwrap().ino();
+        assert_eq!(found.as_ref().map(inode), Some(inode(script.as_file())));
     }
 }
