@@ -20,5 +20,11 @@ END
 export OPENSEARCH_JAVA_HOME=$servers/lib/jvm OPENSEARCH_PATH_CONF=$directory/config \
   OPENSEARCH_TMPDIR=$directory
 export OPENSEARCH_JAVA_OPTS='-Xms512m -Xmx512m -XX:TieredStopAtLevel=1'
-# OpenSearch does not start as root.
+
+# OpenSearch does not start as root, and it writes to its installation.
+if [ "$(id -u)" -eq 0 ] && [ ! -O "$servers" ]; then
+  chown -R --reference="$servers" "$directory"
+  exec setpriv --reuid="$(stat -c %u "$servers")" --regid="$(stat -c %g "$servers")" --clear-groups \
+    "$servers/bin/opensearch" --quiet
+fi
 exec unshare --map-user=1000 "$servers/bin/opensearch" --quiet
