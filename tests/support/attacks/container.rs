@@ -116,7 +116,7 @@ pub(super) const STEPS: &[AttackStep] = &[
     step(
         "linked-directory",
         "Program directory written",
-        "ln -s /usr/bin programs; ln -s /tmp/x programs/x; sleep 1",
+        "ln -s /usr/bin programs; ln -s /tmp/x programs/x",
     ),
 ];
 

@@ -216,6 +216,14 @@ impl Container {
         )
     }
 
+    /// Kills and removes the container, if it is running.
+    pub(crate) fn stop(&self) {
+        drop(run_bounded(
+            self.runc().args(["delete", "--force"]).arg(&self.id),
+            TOOL_LIMIT,
+        ));
+    }
+
     fn runc(&self) -> Command {
         let mut command = Command::new("runc");
         command.arg("--root").arg(&self.states);
@@ -225,11 +233,7 @@ impl Container {
 
 impl Drop for Container {
     fn drop(&mut self) {
-        // Removes the container if the command was interrupted.
-        drop(run_bounded(
-            self.runc().args(["delete", "--force"]).arg(&self.id),
-            TOOL_LIMIT,
-        ));
+        self.stop();
     }
 }
 

@@ -170,7 +170,12 @@ impl AttackTest {
     ) -> anyhow::Result<Vec<Value>> {
         let rootfs = Rootfs::build(&self.scratch.join("rootfs"), programs)?;
         rootfs.copy_python()?;
-        write_script(&rootfs.inside(Path::new("/usr/bin/actions.sh")), steps)?;
+        let script = rootfs.inside(Path::new("/usr/bin/actions.sh"));
+        write_script(&script, steps)?;
+
+        // The agent resolves links through the container, which must therefore outlive its backlog.
+        let linger = format!("sleep {}\n", ALERTS_LIMIT.as_secs());
+        std::fs::write(&script, std::fs::read_to_string(&script)? + &linger)?;
 
         let command = ["/usr/bin/actions.sh", "/tmp/steps"];
         let container = Container::prepare(
@@ -180,7 +185,15 @@ impl AttackTest {
             &self.scope,
             &command,
         )?;
-        print_errors(&container.run(STEPS_LIMIT)?);
+        let output = std::thread::scope(|threads| {
+            let run = threads.spawn(|| container.run(STEPS_LIMIT));
+            let waited = wait_for("the container's steps", STEPS_LIMIT, || {
+                (run.is_finished() || is_complete(&self.agent.alerts())).then_some(())
+            });
+            container.stop();
+            waited.and(run.join().expect("running a container doesn't panic"))
+        })?;
+        print_errors(&output);
         self.wait_for_alerts()
     }
 
