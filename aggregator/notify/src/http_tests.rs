@@ -393,11 +393,13 @@ async fn check(kind: &dyn Kind) -> (String, String) {
     let (url, server) = TestServer::start(Behaviour::Accepts).await;
     let keys = properties(&mut kind.schema(&mut SchemaGenerator::default())).clone();
     let has_text_option = keys.contains_key("text");
-    let options = options(kind);
+
+    // All checks share one thread, so a request can wait while other receivers render huge alerts.
+    let options = &[options(kind), &["timeout: 60s"]].concat();
 
     // If the receiver has the option `text`, it gets a template with the marker `MINE`, which must
     // then appear in the body. A `webhook` uses its `text` only if it also has a `body`.
-    let mut with_template = options.to_vec();
+    let mut with_template = options.clone();
     with_template.extend(has_text_option.then_some("text: MINE {{ rule }}"));
     with_template.extend((name == "webhook").then_some("body: '{\"text\": {{ text }}}'"));
     let (directory, receivers) = from_example(kind, &url, &with_template);

@@ -196,7 +196,9 @@ pub(crate) fn from_example(kind: &dyn Kind, url: &str, more: &[&str]) -> (TempDi
 
     // If the service has a fixed URL, its path is kept and only its host is replaced.
     let path = preset.and_then(Preset::service_path).unwrap_or_default();
-    let mut lines = vec![format!("url: {url}{path}"), "timeout: 5s".to_owned()];
+    let timeout = more.iter().find(|line| line.starts_with("timeout: "));
+    let timeout = timeout.copied().unwrap_or("timeout: 5s");
+    let mut lines = vec![format!("url: {url}{path}"), timeout.to_owned()];
 
     // Receivers for AWS get a credentials file, so that they look for no key in the environment.
     let aws_kinds = [
