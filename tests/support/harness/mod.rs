@@ -15,7 +15,6 @@ mod disk;
 mod event_counts;
 mod http;
 mod lab;
-mod login;
 mod network;
 mod pki;
 mod requirements;
@@ -38,12 +37,11 @@ pub use disk::SmallDisk;
 pub use event_counts::EventCounts;
 pub use http::{get, metric_sum, post};
 pub use lab::Lab;
-pub use login::relaunch_outside_login;
 pub use network::Network;
 pub use pki::Pki;
 pub use requirements::{
-    default_rules, missing_kernel_support, official_rules, skip, system_program,
-    unshare_root_option,
+    default_rules, missing_kernel_support, official_rules, relaunch_outside_login, skip,
+    system_program, unshare_root_option,
 };
 pub use resource_usage::{peak_resident_mib, processor_ns, resident_mib};
 pub use scope::Scope;

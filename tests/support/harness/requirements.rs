@@ -1,6 +1,8 @@
 //! Requirements of tests, and a message if one is missing.
 
 use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
+use std::{env, fs, thread};
 
 /// Falco's rule files in load order.
 const OFFICIAL_RULE_FILES: [&str; 3] = [
@@ -51,7 +53,7 @@ pub fn system_program(name: &str) -> String {
 /// Returns Falco's rule files, if available: from `rules` in `TIERCEL_COMPAT_DIR`, or in
 /// `.compat-data`.
 pub fn official_rules() -> Option<Vec<PathBuf>> {
-    let directory = std::env::var_os("TIERCEL_COMPAT_DIR")
+    let directory = env::var_os("TIERCEL_COMPAT_DIR")
         .map_or_else(|| workspace().join(".compat-data"), PathBuf::from);
     let files: Vec<PathBuf> = OFFICIAL_RULE_FILES
         .iter()
@@ -70,4 +72,54 @@ fn workspace() -> PathBuf {
     own.parent()
         .expect("the crate is in the workspace")
         .to_path_buf()
+}
+
+/// The variables that the service gets. Any local user can read them, so the rest are left out.
+const FORWARDED_VARIABLES: [&str; 4] = ["CI", "PATH", "RUST_BACKTRACE", "TIERCEL_BIN_DIR"];
+
+/// If the current test was started from a login, runs it as a transient systemd service and returns
+/// `true`. The caller must then return.
+///
+/// The agent attributes everything that starts within a login to that login, so a test can't start
+/// another one there. Without root or systemd, the test is skipped.
+///
+/// # Panics
+/// If the test fails.
+#[must_use]
+pub fn relaunch_outside_login() -> bool {
+    if !is_in_login() {
+        return false;
+    }
+
+    let thread = thread::current();
+    let test = thread.name().expect("a test's thread has the test's name");
+    if !nix::unistd::geteuid().is_root() || fs::metadata("/run/systemd/system").is_err() {
+        skip(test, "needs root and systemd to leave the current login");
+        return true;
+    }
+
+    let variables = FORWARDED_VARIABLES
+        .iter()
+        .filter_map(|name| Some(format!("--setenv={name}={}", env::var(name).ok()?)));
+    let output = Command::new("systemd-run")
+        .args(["--quiet", "--wait", "--pipe", "--collect", "--same-dir"])
+        .args(["--property=Delegate=yes", "--property=RuntimeMaxSec=10min"])
+        .args(variables)
+        .arg(env::current_exe().expect("failed to find the test binary"))
+        .args(["--exact", test])
+        .stdin(Stdio::null())
+        .stderr(Stdio::inherit())
+        .output()
+        .expect("failed to start systemd-run");
+
+    // The exit status would also be 0 if no test had this name.
+    let report = String::from_utf8_lossy(&output.stdout);
+    assert!(report.contains("test result: ok. 1 passed"), "{report}");
+    true
+}
+
+/// `su` and `run0` can open a logind session without setting a login UID.
+fn is_in_login() -> bool {
+    fs::read_to_string("/proc/self/loginuid").is_ok_and(|uid| uid != u32::MAX.to_string())
+        || fs::read_to_string("/proc/self/cgroup").is_ok_and(|it| it.contains(":/user.slice/"))
 }
