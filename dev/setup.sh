@@ -495,9 +495,11 @@ need_qemu() { # need_qemu PACKAGE PROGRAM
 install_qemu() { # install_qemu PACKAGE PROGRAM
   local qemu=$tools/qemu
   rm -rf "${qemu:?}/$2.root"
-  mkdir -p "$qemu"
-  mmdebstrap --quiet --variant=extract --include="$1" bookworm "$qemu/$2.root" \
-    "deb [signed-by=/usr/share/keyrings/debian-archive-keyring.gpg] http://deb.debian.org/debian bookworm main"
+  mkdir -p "$qemu/$2.root"
+  # If mmdebstrap wrote the files itself, they would belong to a subordinate UID instead of the user.
+  mmdebstrap --quiet --variant=extract --format=tar --include="$1" bookworm - \
+    "deb [signed-by=/usr/share/keyrings/debian-archive-keyring.gpg] http://deb.debian.org/debian bookworm main" |
+    tar -x --no-same-owner --exclude=./dev -C "$qemu/$2.root"
   install -m 755 /dev/stdin "$qemu/$2" <<'END'
 #!/bin/sh
 root=$0.root libraries=lib/x86_64-linux-gnu
