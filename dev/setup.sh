@@ -214,7 +214,7 @@ need_packages() {
     [ -n "$(find /usr/lib -path '*/rsyslog/lmnsd_ossl.so' -print -quit)" ] || missing+=(rsyslog-openssl)
     python3 -c 'import ensurepip' 2>/dev/null || missing+=(python3-venv)
     # The OTLP collector links to it.
-    [[ $(ldconfig -p) == *libpython3.* ]] || missing+=(LIBPYTHON)
+    [[ $(ldconfig -p) == *"$(libpython).so"* ]] || missing+=(LIBPYTHON)
     need unshare util-linux
     need find findutils
     need pgrep procps
@@ -258,6 +258,15 @@ first_package() {
   return 1
 }
 
+# Prints the name of the system Python's shared library, such as libpython3.11.
+libpython() {
+  if [ -x /usr/bin/python3 ]; then
+    /usr/bin/python3 -c 'import sys; print(f"libpython3.{sys.version_info.minor}")'
+  else
+    apt-cache depends libpython3-stdlib 2>/dev/null | grep -o 'libpython3\.[0-9]*' | sort -u | grep . || echo libpython3
+  fi
+}
+
 # Recommended packages would add daemons such as Avahi and the Prometheus node exporter.
 readonly apt_options=(--no-install-recommends --no-remove --no-upgrade)
 
@@ -275,7 +284,7 @@ plan_packages() {
         ;;
       # The tests are faster with the headless shell.
       CHROMIUM) package=$(first_package chromium-headless-shell chromium) ;;
-      LIBPYTHON) package=$(apt-cache depends libpython3-stdlib | grep -o 'libpython3\.[0-9]*' | sort -u) ;;
+      LIBPYTHON) package=$(first_package "$(libpython)"{,t64}) ;;
       DOCKER_CLI) package=$(first_package docker-cli docker.io) ;;
       CLICKHOUSE) package=$(first_package clickhouse-server) || say "this distribution has no clickhouse-server" ;;
       mmdebstrap) packages+=(arch-test debian-archive-keyring gpg) ;;
