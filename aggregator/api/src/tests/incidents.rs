@@ -17,6 +17,17 @@ pub(super) fn login(address: &str, file: &str) -> Value {
     })
 }
 
+/// Returns a Kubernetes audit alert for a request by `user` to the pod `shop/cart-0`.
+pub(super) fn pod_audit_alert(hostname: &str, priority: &str, user: &str) -> Alert {
+    let fields = json!({
+        "ka.user.name": user, "ka.target.resource": "pods", "ka.target.namespace": "shop", "ka.target.name": "cart-0",
+    });
+    Alert {
+        source: "k8s_audit".into(),
+        ..alert(1, hostname, priority, READ, &fields)
+    }
+}
+
 /// Returns the fields of a backup that a scheduled job runs, when it reads this file.
 pub(super) fn backup(file: &str) -> Value {
     json!({

@@ -1,12 +1,12 @@
 //! Decisions that come from a notification: through its links, or from PagerDuty.
 
 use ring::hmac;
-use tiercel_alert::{Alert, Priority, RowKey};
+use tiercel_alert::{Priority, RowKey};
 use tiercel_notify::{ActionLink, LinkAction};
 use tiercel_proto::AlertId;
 use tiercel_state::{NotificationId, UnixMillis};
 
-use super::incidents::{READ, backup, backups, login};
+use super::incidents::{READ, backup, backups, login, pod_audit_alert};
 use super::scenario::{LINK_KEY, Scenario, alert, each, text};
 use super::*;
 
@@ -230,26 +230,16 @@ async fn link_does_not_silence_a_program_that_its_page_has_not_shown() {
 
 #[tokio::test]
 async fn link_silences_only_the_kubernetes_users_of_alerts_like_those_of_its_message() {
-    let exec = |host, priority, user| {
-        let fields = json!({
-            "ka.user.name": user, "ka.target.resource": "pods", "ka.target.namespace": "shop", "ka.target.name": "cart-0",
-        });
-        Alert {
-            source: "k8s_audit".into(),
-            ..alert(1, host, priority, READ, &fields)
-        }
-    };
-
     for (priority, expected) in [
         (Priority::Warning, &["kim"][..]),
         (Priority::Informational, &["ivy", "kim"]),
     ] {
         let mut scenario = Scenario::new();
         scenario.post_from_falco(&[
-            exec("api-1", "Warning", "kim"),
-            exec("api-1", "Informational", "ivy"),
-            exec("api-1", "Debug", "eve"),
-            exec("lab-7", "Warning", "mallory"),
+            pod_audit_alert("api-1", "Warning", "kim"),
+            pod_audit_alert("api-1", "Informational", "ivy"),
+            pod_audit_alert("api-1", "Debug", "eve"),
+            pod_audit_alert("lab-7", "Warning", "mallory"),
         ]);
         let action = LinkAction::Silence {
             rule: READ.into(),
@@ -271,16 +261,8 @@ async fn link_silences_only_the_kubernetes_users_of_alerts_like_those_of_its_mes
 
 #[tokio::test]
 async fn link_refuses_to_create_more_than_100_silences() {
-    let alerts = (0..101).map(|number| {
-        let fields = json!({
-            "ka.user.name": format!("user-{number}"),
-            "ka.target.resource": "pods", "ka.target.namespace": "shop", "ka.target.name": "cart-0",
-        });
-        Alert {
-            source: "k8s_audit".into(),
-            ..alert(1, "api-1", "Warning", READ, &fields)
-        }
-    });
+    let alerts =
+        (0..101).map(|number| pod_audit_alert("api-1", "Warning", &format!("user-{number}")));
     let mut scenario = Scenario::new();
     scenario.post_from_falco(&Vec::from_iter(alerts));
     let action = LinkAction::Silence {

@@ -3,7 +3,7 @@
 use tiercel_alert::{Alert, FieldValue, Priority, Timestamp};
 use tiercel_detection::search::matcher::Matcher;
 
-use super::incidents::{READ, backup, backups, login};
+use super::incidents::{READ, backup, backups, login, pod_audit_alert};
 use super::scenario::{Scenario, alert, each, items, text};
 use super::*;
 
@@ -327,16 +327,9 @@ async fn sender_cannot_slip_a_rule_into_a_silence_without_changing_the_revision(
 
 #[tokio::test]
 async fn proposal_with_an_oversized_matcher_is_rejected() {
-    let alerts = (0..101).map(|number| {
-        let fields = json!({
-            "ka.user.name": format!("{}-{number}", "x".repeat(4_200)),
-            "ka.target.resource": "pods", "ka.target.namespace": "shop", "ka.target.name": "cart-0",
-        });
-        Alert {
-            source: "k8s_audit".into(),
-            ..alert(1, "node-1", "Warning", READ, &fields)
-        }
-    });
+    let prefix = "x".repeat(4_200);
+    let alerts =
+        (0..101).map(|number| pod_audit_alert("node-1", "Warning", &format!("{prefix}-{number}")));
     let mut scenario = Scenario::new();
     scenario.post_from_falco(&Vec::from_iter(alerts));
 
