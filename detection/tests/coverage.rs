@@ -44,7 +44,7 @@ raises an error, and none raises a warning once [automation is declared](../task
 
 Other software can still raise false alarms. These were not run, but the conditions of the rules suggest that they do: the state transfer
 of Galera, WAL-G behind `envdir`, kube-proxy with IPVS, `lxc-attach`, vsftpd in a container, EC2 Instance Connect, and SSSD with Kerberos.
-If they do, [add an exception](../tasks/writing-rules.md#switch-a-rule-off-or-change-it).
+If they do, [add an exception](../tasks/writing-rules.md#disable-or-modify-a-rule).
 
 ## Techniques of ATT&CK
 

@@ -61,7 +61,7 @@ class Schema:
             return ", ".join(f"`{choice}`" for choice in choices if choice is not None)
         kinds = schema.get("type", [])
         kinds = [kinds] if isinstance(kinds, str) else kinds
-        names = {"string": "text", "array": "list", "object": "section" if "properties" in schema else "map"}
+        names = {"array": "list", "object": "section" if "properties" in schema else "map"}
         return " or ".join(names.get(kind, kind) for kind in kinds if kind != "null") or "any"
 
     def rows(self, path, schema, ancestors=()):
@@ -79,16 +79,16 @@ class Schema:
 
 def configuration(program):
     schema = Schema(program)
-    yield f"# Keys of {program}.yaml"
+    yield f"# {program.capitalize()} configuration"
     yield (
-        f"The default file is `/etc/tiercel/{program}.yaml`. Each key is also an environment variable, such as "
+        f"The default file is `/etc/tiercel/{program}.yaml`. You can also set any key with an environment variable, such as "
         f"`TIERCEL_{program.upper()}__NODE__NAME`. See also [Change the configuration](../tasks/configuration.md)."
     )
     if program == "aggregator":
-        yield "The keys of each kind of receiver are under [Receivers](receivers.md)."
+        yield "For each receiver type's options, see [Receivers](receivers.md)."
     for key, section in schema.root["properties"].items():
         yield f"## {key}"
-        yield table(["key", "type", "meaning"], schema.rows(key, section))
+        yield table(["Key", "Type", "Description"], schema.rows(key, section))
 
 
 def command_and_subcommands(command):
@@ -118,7 +118,7 @@ def command_and_subcommands(command):
 
 def commands():
     yield "# Commands"
-    yield "Each command prints the same with `--help`. Options that a program has for all its commands are listed only once."
+    yield "This information is also available with `--help`. Global options are listed once, under each binary."
     for program in PROGRAMS:
         common = None
         for name, about, usage, rows in command_and_subcommands([program]):
@@ -128,7 +128,7 @@ def commands():
             rows = [row for row in rows if "--help" not in row[0] and row not in (common or [])]
             common = rows if common is None else common
             if rows:
-                yield table(["argument", "meaning"], rows)
+                yield table(["Argument", "Description"], rows)
 
 
 TEXT = r'"((?:[^"\\]|\\.|\\\n)*)"'
@@ -160,11 +160,11 @@ def metrics_of(directory):
 
 def metrics():
     yield "# Metrics"
-    yield "Names that end with `_total` are counters. [Monitor Tiercel](../tasks/monitoring.md#metrics) says which metrics to watch, and what to do."
+    yield "Names that end with `_total` are counters. See [Monitor Tiercel](../tasks/monitoring.md#metrics) for the most important metrics and how to act on them."
     for title, port, directory in [("Agent", 8765, "node-agent"), ("Aggregator", 2801, "aggregator")]:
         yield f"## {title}"
-        yield f"These metrics are at `/metrics` on port {port}."
-        yield table(["metric", "meaning"], metrics_of(directory))
+        yield f"These metrics are served at `/metrics` on port {port}."
+        yield table(["Metric", "Description"], metrics_of(directory))
 
 
 def helm_values():
@@ -185,14 +185,14 @@ def helm_values():
             rows.append([f"`{path}`", shown, described(path, " ".join(comment))])
         comment = []
 
-    yield "# Values of the Helm chart"
-    yield "The chart also accepts [the values of Falco's chart](falco.md#values-of-falcos-chart)."
-    yield table(["value", "default", "meaning"], rows)
+    yield "# Helm chart values"
+    yield "The chart also accepts [Falco's chart values](falco.md#falco-chart-values)."
+    yield table(["Value", "Default", "Description"], rows)
 
 
 def rules():
     yield "# Built-in rules"
-    yield "[What the default rules detect](coverage.md) has measured rates, and the rules for each technique of ATT&CK."
+    yield "See the [coverage report](coverage.md) for detection rates and the rules for each ATT&CK technique."
     for file in sorted((ROOT / "detection/rules").glob("[0-9]*.yaml")):
         for item in yaml.safe_load(file.read_text()):
             if name := item.get("rule") or item.get("correlation"):
@@ -213,12 +213,12 @@ def rest_api():
 
     yield "# REST API"
     yield (
-        "The API is on port 2802 of each member. `/api/v1/openapi.json` describes all parameters and bodies, and "
-        "[Manage users and access](../tasks/users.md) the ways to authenticate."
+        "Every member serves the API on port 2802. `/api/v1/openapi.json` describes all parameters and bodies. "
+        "For authentication, see [Manage users and access](../tasks/users.md)."
     )
     for tag, rows in by_tag.items():
         yield f"## {tag.capitalize()}"
-        yield table(["request", "purpose", "notes"], rows)
+        yield table(["Endpoint", "Description", "Notes"], rows)
 
 
 PAGES = {
@@ -233,7 +233,7 @@ PAGES = {
 
 for name, paragraphs in PAGES.items():
     page = ROOT / "docs/reference" / name
-    text = "\n\n".join(["<!-- Written by `make reference`. -->", *paragraphs]) + "\n"
+    text = "\n\n".join(["<!-- Generated by `make reference`. -->", *paragraphs]) + "\n"
     if "--check" not in sys.argv:
         page.write_text(text)
     elif not page.exists() or page.read_text() != text:
