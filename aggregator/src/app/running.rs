@@ -8,7 +8,7 @@ use anyhow::Context as _;
 use tiercel_api::StreamPermits;
 use tiercel_history::History;
 use tiercel_http_server::RunningServer;
-use tiercel_raft::Cluster;
+use tiercel_raft::{Cluster, Failure};
 use tiercel_tls::Credentials;
 use tokio::runtime::Handle;
 use tokio::signal::unix::{SignalKind, signal};
@@ -47,11 +47,17 @@ pub(super) struct Node {
 
 impl Node {
     pub(super) async fn run(self, consensus: &Handle) -> anyhow::Result<()> {
-        // After a failure the node exits without the shutdown steps: they would use the state that
-        // failed.
-        wait_for_end(&self.cluster, &self.credentials).await?;
-        self.stop(consensus).await;
-        Ok(())
+        let Err(error) = wait_for_end(&self.cluster, &self.credentials).await else {
+            self.stop(consensus).await;
+            return Ok(());
+        };
+
+        // The shutdown steps rely on the cluster, so a failed member skips them. A removed member
+        // still drains its API, because it may be serving the very request that removed it.
+        if matches!(error.downcast_ref(), Some(Failure::Removed(_))) {
+            drain_api(&self.api, &self.streams).await;
+        }
+        Err(error)
     }
 
     /// Stops the parts in an order that loses nothing and lets agents continue at once.
@@ -78,10 +84,7 @@ impl Node {
         step("commit pending alerts", self.submitter.drain()).await;
         step("record deliveries", self.dispatch.shutdown()).await;
 
-        self.streams.close();
-        for server in self.api {
-            step("stop API", server.stop()).await;
-        }
+        drain_api(&self.api, &self.streams).await;
 
         // The log and the history are closed last, because all other parts write to them.
         let cluster = self.cluster;
@@ -92,6 +95,14 @@ impl Node {
         step("write history", closing).await;
 
         info!("aggregator stopped");
+    }
+}
+
+/// Closes the API listeners and waits for in-flight requests to finish.
+async fn drain_api(servers: &[RunningServer], streams: &StreamPermits) {
+    streams.close();
+    for server in servers {
+        step("stop API", server.stop()).await;
     }
 }
 
