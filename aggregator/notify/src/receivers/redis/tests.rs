@@ -2,22 +2,30 @@
 
 use std::path::Path;
 use std::process::Command;
+use std::time::{Duration, Instant};
 
 use tiercel_proto::AlertId;
 
 use crate::testing::{Server, archive, certify, free_port, store};
 
 fn start(directory: &Path, port: u16) -> Option<Server> {
-    let directory = directory.display();
     let options = format!(
         "--port 0 --tls-port {port} --bind 127.0.0.1 --dir {directory} --appendonly yes --requirepass right --loglevel warning
-         --tls-cert-file {directory}/server.crt --tls-key-file {directory}/server.key --tls-auth-clients no"
+         --tls-cert-file {directory}/server.crt --tls-key-file {directory}/server.key --tls-auth-clients no",
+        directory = directory.display()
     );
-    Server::start("redis-server", options.split_whitespace(), port)
+    let server = Server::start("redis-server", options.split_whitespace(), port)?;
+
+    // Redis accepts connections before it has loaded its data, and rejects commands until then.
+    let deadline = Instant::now() + Duration::from_secs(30);
+    while redis_cli(directory, port, &["DBSIZE"]).contains("LOADING") {
+        assert!(Instant::now() < deadline, "Redis is still loading its data");
+        std::thread::sleep(Duration::from_millis(20));
+    }
+    Some(server)
 }
 
-/// Returns the sequence numbers of the alerts in the stream.
-fn stored(directory: &Path, port: u16) -> Vec<String> {
+fn redis_cli(directory: &Path, port: u16, command: &[&str]) -> String {
     let ca_file = directory.join("server.crt");
     let options = format!(
         "-h localhost -p {port} --tls --cacert {} --no-auth-warning -a right",
@@ -26,11 +34,16 @@ fn stored(directory: &Path, port: u16) -> Vec<String> {
     let mut client = Command::new("redis-cli");
     let output = client
         .args(options.split(' '))
-        .args(["XRANGE", "falco", "-", "+"])
+        .args(command)
         .output()
         .unwrap();
-    let text = String::from_utf8(output.stdout).unwrap();
-    text.lines()
+    String::from_utf8(output.stdout).unwrap()
+}
+
+/// Returns the sequence numbers of the alerts in the stream.
+fn stored(directory: &Path, port: u16) -> Vec<String> {
+    redis_cli(directory, port, &["XRANGE", "falco", "-", "+"])
+        .lines()
         .filter_map(|line| line.parse::<AlertId>().ok())
         .map(|id| id.sequence.to_string())
         .collect()
