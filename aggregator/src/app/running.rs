@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Context as _;
+use futures::future::join_all;
 use tiercel_api::StreamPermits;
 use tiercel_history::History;
 use tiercel_http_server::RunningServer;
@@ -52,12 +53,27 @@ impl Node {
             return Ok(());
         };
 
-        // The shutdown steps rely on the cluster, so a failed member skips them. A removed member
-        // still drains its API, because it may be serving the very request that removed it.
+        // A graceful shutdown relies on the cluster, so a failed member skips it.
         if matches!(error.downcast_ref(), Some(Failure::Removed(_))) {
-            drain_api(&self.api, &self.streams).await;
+            self.stop_after_removal(consensus).await;
         }
         Err(error)
+    }
+
+    /// Stops everything at once, but lets in-flight API requests finish, because one of them may be
+    /// the request that removed this member.
+    async fn stop_after_removal(self, consensus: &Handle) {
+        self.stop.cancel();
+        let cluster = self.cluster;
+        let stopping = consensus.spawn(async move { cluster.stop().await });
+
+        tokio::join!(
+            step("stop Raft", stopping),
+            step("stop HTTP input", self.http_input.stop()),
+            step("stop archives", self.archives.shutdown()),
+            step("stop notifications", self.dispatch.shutdown()),
+            drain_api(&self.api, &self.streams),
+        );
     }
 
     /// Stops the parts in an order that loses nothing and lets agents continue at once.
@@ -101,9 +117,11 @@ impl Node {
 /// Closes the API listeners and waits for in-flight requests to finish.
 async fn drain_api(servers: &[RunningServer], streams: &StreamPermits) {
     streams.close();
-    for server in servers {
-        step("stop API", server.stop()).await;
-    }
+    step(
+        "stop API",
+        join_all(servers.iter().map(RunningServer::stop)),
+    )
+    .await;
 }
 
 /// Returns when the node must stop. Reloads certificates when their files change and on SIGHUP.

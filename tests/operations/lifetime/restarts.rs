@@ -27,7 +27,7 @@ fn agent_outlives_the_only_member_in_its_configuration() {
     site.expect("! cmp old.pem web/agent.pem", "differ");
 }
 
-/// Otherwise, a `cluster remove` sent to the departing member could succeed but report a failure.
+/// A `cluster remove` request that is sent to the departing member must still get its response.
 #[test]
 fn removed_member_finishes_in_flight_api_requests() {
     let Some(mut site) = Site::start(1, Value::Null) else {
@@ -35,20 +35,23 @@ fn removed_member_finishes_in_flight_api_requests() {
     };
     site.add_voter("m2");
     site.add_voter("m3");
-    let port = site.address("m3", "api").port();
+    let [api, raft, ingest] =
+        ["api", "raft", "ingest"].map(|listener| site.address("m3", listener).port());
 
-    // The body is held back until m3 has closed its listener. It is invalid, so that m3 can respond
-    // without the cluster.
+    // The body is held back until m3 has closed its listeners. It is invalid, so that m3 can
+    // respond without the cluster.
     let status = site.run(&format!(
         "{{
            until grep -qs '100 Continue' curl.log; do sleep 0.1; done
            tiercelctl cluster remove m3 --force >/dev/null
-           while (: </dev/tcp/127.0.0.1/{port}) 2>/dev/null; do sleep 0.1; done
+           for port in {api} {raft} {ingest}; do
+             while (: </dev/tcp/127.0.0.1/$port) 2>/dev/null; do sleep 0.1; done
+           done
            echo invalid
          }} | curl --verbose --silent --http1.1 --expect100-timeout 30 --request POST --upload-file - \\
            --cacert $TIERCEL_CA --cert $TIERCEL_CERT --key $TIERCEL_KEY \\
            --header 'Content-Type: application/json' --output /dev/null --write-out '%{{http_code}}' \\
-           https://127.0.0.1:{port}/api/v1/incidents/decisions 2>curl.log"
+           https://127.0.0.1:{api}/api/v1/incidents/decisions 2>curl.log"
     ));
 
     assert_eq!(status, "400");
