@@ -9,9 +9,9 @@ SHELL := /bin/bash
 export CARGO ?= cargo
 # dev/setup.sh puts tools here if the system has no suitable version.
 export PATH := $(CURDIR)/.tools/path:$(PATH)
-# Programs for operators.
-PROGRAM_NAMES := tiercel-agent tiercel-aggregator tiercel-certs tiercelctl
-PROGRAMS := $(addprefix -p ,$(PROGRAM_NAMES))
+# Binaries for operators.
+BINARY_NAMES := tiercel-agent tiercel-aggregator tiercel-certs tiercelctl
+BINARIES := $(addprefix -p ,$(BINARY_NAMES))
 # Data for the tests of compatibility with Falco: see docs/reference/compatibility-data.md.
 export TIERCEL_COMPAT_DIR ?= $(CURDIR)/.compat-data
 # Profile of benchmarks and the simulation. Published figures are those of `release`, which takes much longer to build.
@@ -35,7 +35,7 @@ help:
 setup: ## install all dependencies for building and testing
 	@dev/setup.sh test-all
 
-build: ## build all programs
+build: ## build all binaries
 	@dev/setup.sh build
 	$(CARGO) build --workspace --locked
 
@@ -45,30 +45,30 @@ docs: ## build the documentation as a book in target/book
 
 reference: ## write the generated pages of docs/reference, after UPDATE_EXPECT=1 has updated the schemas
 	@dev/setup.sh test
-	$(CARGO) build --locked $(PROGRAMS)
+	$(CARGO) build --locked $(BINARIES)
 	PATH="$(CURDIR)/target/debug:$$PATH" .tools/bin/python3 -B dev/docs/reference.py
 
 packages: ## create deb and rpm packages, archives, images and the chart in target/packages; the agent's image gets RULES/*.yaml
 	@dev/setup.sh packages
-	deploy/packages/compile.sh $$(dpkg --print-architecture) $(PROGRAM_NAMES)
+	deploy/packages/compile.sh $$(dpkg --print-architecture) $(BINARY_NAMES)
 	@deploy/packages/build.sh
 
 release: ## create the same for x86-64 and arm64 in target/dist, for REGISTRY and signed with COSIGN_KEY; uploads nothing
 	@: $${REGISTRY:?see docs/tasks/releases.md} $${COSIGN_KEY:?see docs/tasks/releases.md}
-	@$(MAKE) --no-print-directory release-programs
+	@$(MAKE) --no-print-directory release-binaries
 	@deploy/packages/release.sh "$$REGISTRY"
 
-release-programs:
+release-binaries:
 	@dev/setup.sh cross
 	@dev/setup.sh release
-	deploy/packages/compile.sh amd64 $(PROGRAM_NAMES)
-	deploy/packages/compile.sh arm64 $(PROGRAM_NAMES)
+	deploy/packages/compile.sh amd64 $(BINARY_NAMES)
+	deploy/packages/compile.sh arm64 $(BINARY_NAMES)
 
 ##@ Try it
 
 demo: ## start one aggregator and one agent, and show an incident
 	@dev/setup.sh build
-	$(CARGO) build --locked --no-default-features --config dev/demo/quick-build.toml $(PROGRAMS)
+	$(CARGO) build --locked --no-default-features --config dev/demo/quick-build.toml $(BINARIES)
 	@dev/demo/start.sh
 
 demo-stop: ## stop the demo
@@ -76,7 +76,7 @@ demo-stop: ## stop the demo
 
 lab: ## start three throw-away Debian hosts with agents, and an aggregator (as root; see dev/lab/README.md)
 	@dev/setup.sh lab
-	$(CARGO) build --locked $(PROGRAMS)
+	$(CARGO) build --locked $(BINARIES)
 	@dev/lab/lab.sh up
 
 lab-stop: ## stop the lab and remove its files
@@ -84,12 +84,12 @@ lab-stop: ## stop the lab and remove its files
 
 lab-record: ## record the alerts of the lab again, for the benchmarks and `tiercel-loadtest day` (as root)
 	@dev/setup.sh lab
-	$(CARGO) build --locked $(PROGRAMS)
+	$(CARGO) build --locked $(BINARIES)
 	@dev/lab/lab.sh record loadtest/src/recorded/alerts.jsonl
 
 lifecycle: ## create, change, restore and upgrade a cluster, showing each command (2 minutes)
 	@dev/setup.sh build
-	$(CARGO) build --locked $(PROGRAMS)
+	$(CARGO) build --locked $(BINARIES)
 	@dev/lifecycle/lifecycle.sh
 
 ##@ Test
@@ -158,7 +158,7 @@ chaos: ## inject faults into a real cluster, with SEEDS (20) from SEED (1); fail
 
 sim: ## simulate a cluster with faults and power cuts, with SEEDS (1000) from SEED (1); each seed is reproducible
 	@dev/setup.sh build
-	TIERCEL_SIMULATION_FIRST=$(SEED) TIERCEL_SIMULATION_SEEDS=$(SEEDS) $(CARGO) test --profile $(PROFILE) --locked -p tiercel-aggregator --test simulation \
+	TIERCEL_SIMULATION_FIRST_SEED=$(SEED) TIERCEL_SIMULATION_SEEDS=$(SEEDS) $(CARGO) test --profile $(PROFILE) --locked -p tiercel-aggregator --test simulation \
 	  whatever_the_seed -- --nocapture --test-threads=1
 
 mutants: ## apply known bugs to a copy of the sources; fails if the tests do not detect one
@@ -186,7 +186,7 @@ bench-detection: ## score the default rules and Falco's with the tests in ATOMIC
 
 bench-load: ## count dropped events under heavy load, and time a critical alert during a flood
 	@dev/setup.sh build
-	$(CARGO) build --profile $(PROFILE) --locked $(PROGRAMS)
+	$(CARGO) build --profile $(PROFILE) --locked $(BINARIES)
 	TIERCEL_LOAD_FULL=1 $(CARGO) test --profile $(PROFILE) --locked -p tiercel-tests --test capture counted_load -- --nocapture
 	$(CARGO) test --profile $(PROFILE) --locked -p tiercel-tests --test delivery flood:: -- --nocapture
 

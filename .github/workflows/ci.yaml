@@ -104,7 +104,7 @@ jobs:
           echo "REGISTRY=ghcr.io/${GITHUB_REPOSITORY_OWNER,,}" >>"$GITHUB_ENV"
           echo "$HOME/.cargo/bin" >>"$GITHUB_PATH"
       # The first half of `make release`, so that the build scripts of crates do not have the key in their environment.
-      - run: make release-programs
+      - run: make release-binaries
       - name: Create the release
         run: deploy/packages/release.sh "$REGISTRY"
         env:

@@ -16,7 +16,7 @@ use futures::future::{BoxFuture, join_all};
 use parking_lot::Mutex;
 use prost::{DecodeError, Message as _};
 use tiercel_alert::Text;
-use tiercel_api::AskAgents;
+use tiercel_api::QueryAgents;
 use tiercel_proto::journal::{RESPONSE_BYTES_MAX, shorten};
 use tiercel_proto::v1::{self, agent_request, agent_response, forward_response};
 use tiercel_raft::{Cluster, PassToAgents, PeerRequestError};
@@ -111,7 +111,7 @@ impl AgentRequests {
     }
 
     /// Asks those of the wanted agents that are connected to this member.
-    async fn ask_here(&self, wanted: &v1::AskAgents) -> v1::AgentResponses {
+    async fn ask_here(&self, wanted: &v1::QueryAgents) -> v1::AgentResponses {
         let request = wanted.request.clone().unwrap_or_default();
         let connected: Vec<(String, Arc<Channel>)> = {
             let channels = self.channels.lock();
@@ -148,7 +148,7 @@ impl AgentRequests {
     async fn ask_member(&self, node: u64, wanted: Bytes, timeout: Duration) -> v1::AgentResponses {
         let answer = self
             .cluster
-            .ask_agents(node, wanted, timeout + MEMBER_GRACE)
+            .query_agents(node, wanted, timeout + MEMBER_GRACE)
             .await;
         let decoded = answer
             .map_err(MemberError::Request)
@@ -160,7 +160,7 @@ impl AgentRequests {
     }
 }
 
-impl AskAgents for AgentRequests {
+impl QueryAgents for AgentRequests {
     fn ask(
         &self,
         agents: Vec<String>,
@@ -193,7 +193,7 @@ impl AskAgents for AgentRequests {
 impl PassToAgents for AgentRequests {
     fn pass(&self, request: Bytes) -> BoxFuture<'_, Result<Bytes, DecodeError>> {
         async move {
-            let wanted = v1::AskAgents::decode(request)?;
+            let wanted = v1::QueryAgents::decode(request)?;
             Ok(self.ask_here(&wanted).await.encode_to_vec().into())
         }
         .boxed()
@@ -274,13 +274,17 @@ impl Drop for Registration {
     }
 }
 
-fn question(agents: Vec<String>, request: agent_request::Kind, timeout: Duration) -> v1::AskAgents {
+fn question(
+    agents: Vec<String>,
+    request: agent_request::Kind,
+    timeout: Duration,
+) -> v1::QueryAgents {
     let request = v1::AgentRequest {
         id: 0,
         timeout_millis: u32::try_from(timeout.as_millis()).unwrap_or(u32::MAX),
         kind: Some(request),
     };
-    v1::AskAgents {
+    v1::QueryAgents {
         agents,
         request: Some(request),
     }

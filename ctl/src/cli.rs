@@ -175,21 +175,21 @@ mod tests {
         assert!(
             parses("login ada")
                 && parses("login --token-file t")
-                && parses("-o yaml cluster audit --by ada")
+                && parses("-o yaml cluster audit --author ada")
         );
     }
 
     #[test]
-    fn decision_needs_either_ids_or_a_row() {
+    fn decision_needs_either_ids_or_a_group() {
         assert!(parses("incidents acknowledge a-1-1-7 b-1-1-2@3"));
-        assert!(parses("incidents acknowledge --row 1f"));
+        assert!(parses("incidents acknowledge --group 1f"));
         assert!(!parses("incidents acknowledge"));
-        assert!(!parses("incidents acknowledge a-1-1-7 --row 1f"));
+        assert!(!parses("incidents acknowledge a-1-1-7 --group 1f"));
     }
 
     #[test]
     fn hosts_need_a_silence() {
-        let resolve = "incidents resolve --row 1f --classification benign --hosts *";
+        let resolve = "incidents resolve --group 1f --classification benign --hosts *";
         assert!(!parses(resolve));
         assert!(parses(&format!("{resolve} --silence 30days")));
         assert!(parses(&format!("{resolve} --silence forever")));

@@ -12,7 +12,7 @@ rules:
   skip_missing: false               # run without files that do not exist, and report them
   builtin: true                     # false: only `files` and `pull`, as in Falco
   # pull: {artifacts: ["falco-rules:5"], interval: 168h}    # rules from a registry, see docs/tasks/fleet-rules.md
-  switches: []                      # such as [{disable: {tag: network}}, {enable: {rule: "Sensitive file *"}}]
+  overrides: []                     # such as [{disable: {tag: network}}, {enable: {rule: "Sensitive file *"}}]
   append_output: []                 # such as [{source: syscall, text: "cwd=%proc.cwd", fields: [proc.exepath]}]
   matching: first                   # first: one alert per event, as in Falco; all: one per matching rule
   minimum_priority: debug

@@ -1,9 +1,9 @@
 # yaml-language-server: $schema=aggregator.schema.json
-# /etc/tiercel/aggregator.yaml on node 1 of 3. Unknown keys are errors.
-# Each key is also an environment variable: TIERCEL_AGGREGATOR__NODE__NAME=aggregator-1
+# /etc/tiercel/aggregator.yaml on member 1 of 3. Unknown keys are errors.
+# Each key is also an environment variable: TIERCEL_AGGREGATOR__MEMBER__NAME=aggregator-1
 # Sizes: 1GiB, 1GB (both 1024 x 1024 x 1024) or a number of bytes. Durations: 250ms, 5m, 30d.
 
-node: {id: 1, name: aggregator-1}   # never reuse the ID of another node
+member: {id: 1, name: aggregator-1}   # never reuse the ID of another member
 data_dir: /var/lib/tiercel/aggregator
 
 listen:
@@ -18,9 +18,9 @@ tls:
   key_file: /etc/tiercel/certs/aggregator-1.key
 
 cluster:
-  # A node that is added later has neither node.id nor members, but: join: {token_file: /etc/tiercel/token}
+  # A member that is added later has neither member.id nor cluster.members, but: join: {token_file: /etc/tiercel/token}
   bootstrap: true                   # form the cluster when all members are new and reachable
-  members:                          # the same list on every node
+  members:                          # the same list on every member
     - {id: 1, raft: "aggregator-1.example.org:5051", ingest: "aggregator-1.example.org:5050"}
     - {id: 2, raft: "aggregator-2.example.org:5051", ingest: "aggregator-2.example.org:5050"}
     - {id: 3, raft: "aggregator-3.example.org:5051", ingest: "aggregator-3.example.org:5050"}
@@ -28,7 +28,7 @@ cluster:
   election_timeout: {min: 2s, max: 3s}
   checksum_interval: 5m             # how often the members compare checksums of their states
 
-# The sections from here to `watchdog` are the same on all nodes. Change them on any node: all use them without a restart.
+# The sections from here to `watchdog` are the same on all members. Change them on any member: all use them without a restart.
 dedup: {window: 5m}                 # alerts of the same finding within it are counted, but not sent again
 
 rate_limit: {per_minute: 60, burst: 60, summary_interval: 1m}    # for each rule; alerts above it are sent as a summary
@@ -58,8 +58,8 @@ receivers:
 # Notification at intervals, on the way of all others. An external service alarms you when it stops (dead man's switch).
 # watchdog: {receiver: deadman, interval: 60s}
 
-# One node writes the state of the cluster, with all pending notifications, and reads the file back. Use another disk than
-# that of data_dir, if possible one that all nodes share.
+# One member writes the state of the cluster, with all pending notifications, and reads the file back. Use another disk than
+# that of data_dir, if possible one that all members share.
 backup: {interval: 24h, directory: /var/backups/tiercel, keep: 14}    # keep: a number or an age (30d)
 
 # Bearer tokens, as an alternative to client certificates. Roles: viewer, analyst, responder, admin.

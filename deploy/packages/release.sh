@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Creates a release for both architectures in target/dist.
 #
-#   release.sh REGISTRY [AMD64_PROGRAMS ARM64_PROGRAMS]
+#   release.sh REGISTRY [AMD64_BINARIES ARM64_BINARIES]
 #
 # The chart takes its images from REGISTRY. COSIGN_KEY, with COSIGN_PASSWORD, signs the checksums.
 # Nothing is uploaded.
@@ -10,7 +10,7 @@ set -euo pipefail
 cd "$(dirname "$0")/../.."
 source deploy/packages/common.sh
 
-readonly registry=${1:?usage: release.sh REGISTRY [AMD64_PROGRAMS ARM64_PROGRAMS]} \
+readonly registry=${1:?usage: release.sh REGISTRY [AMD64_BINARIES ARM64_BINARIES]} \
   key=${COSIGN_KEY:?see docs/tasks/releases.md}
 declare -rA programs=([amd64]=${2:-target/x86_64-unknown-linux-gnu/release}
   [arm64]=${3:-target/aarch64-unknown-linux-gnu/release})

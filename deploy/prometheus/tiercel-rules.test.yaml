@@ -26,7 +26,7 @@ tests:
       - {series: 'tiercel_agent_events_dropped_total{instance="web-1",class="bulk"}', values: '0x90'}
       # Events above the rate limit of a cgroup: the agent itself raises an alert that names the cgroup.
       - {series: 'tiercel_agent_events_dropped_total{instance="web-1",class="rate_limited"}', values: '0+100x90'}
-      - {series: 'tiercel_agent_queue_alerts_dropped_total{instance="web-1",reason="uplink_ended"}', values: '0x90'}
+      - {series: 'tiercel_agent_queue_alerts_dropped_total{instance="web-1",reason="uplink_stopped"}', values: '0x90'}
       - {series: 'tiercel_agent_spool_alerts_dropped_total{instance="web-1",reason="acked_by_previous_cluster"}', values: '0+1x90'}
       # Disconnected for one minute only.
       - {series: 'tiercel_agent_uplink_connected{instance="web-1"}', values: '1x30 0 1x60'}
@@ -68,7 +68,7 @@ tests:
     input_series:
       - {series: 'tiercel_agent_hook_state{instance="web-1",hook="sys_exit",state="failed"}', values: '1x90'}
       - {series: 'tiercel_agent_events_dropped_total{instance="web-1",class="critical"}', values: '0x85 1x5'}
-      - {series: 'tiercel_agent_queue_alerts_dropped_total{instance="web-1",reason="uplink_ended"}', values: '0x90'}
+      - {series: 'tiercel_agent_queue_alerts_dropped_total{instance="web-1",reason="uplink_stopped"}', values: '0x90'}
       - {series: 'tiercel_agent_spool_alerts_dropped_total{instance="web-1",reason="over_quota"}', values: '0x85 1x5'}
       - {series: 'tiercel_agent_uplink_connected{instance="web-1"}', values: '0x90'}
       - {series: 'tiercel_agent_spool_write_errors_total{instance="web-1"}', values: '0x85 1x5'}
@@ -109,20 +109,20 @@ tests:
           - {labels: '{alertname="TiercelNoLeader"}', value: 1}
           - {labels: '{alertname="TiercelMemberDown"}', value: 1}
           - {labels: '{alertname="TiercelAgentsOffline"}', value: 1}
-          - {labels: '{alertname="TiercelManyLeaderChanges"}', value: 1}
-          - {labels: '{alertname="TiercelLogWritesSlow"}', value: 1}
-          - {labels: '{alertname="TiercelProposalsFail"}', value: 1}
+          - {labels: '{alertname="TiercelFrequentLeaderChanges"}', value: 1}
+          - {labels: '{alertname="TiercelHighFsyncLatency"}', value: 1}
+          - {labels: '{alertname="TiercelProposalsFailing"}', value: 1}
           - {labels: '{alertname="TiercelHighPeerLatency"}', value: 1}
           - {labels: '{alertname="TiercelClockSkew"}', value: 1}
-          - {labels: '{alertname="TiercelDiskFull"}', value: 1}
-          - {labels: '{alertname="TiercelDiskWillFill"}', value: 1}
-          - {labels: '{alertname="TiercelLogLarge"}', value: 1}
+          - {labels: '{alertname="TiercelDiskAlmostFull"}', value: 1}
+          - {labels: '{alertname="TiercelDiskFillingUp"}', value: 1}
+          - {labels: '{alertname="TiercelRaftLogTooLarge"}', value: 1}
           - {labels: '{alertname="TiercelHistoryIncomplete"}', value: 1}
           - {labels: '{alertname="TiercelConfigInvalid"}', value: 1}
           - {labels: '{alertname="TiercelCertificateExpiring"}', value: 1}
           - {labels: '{alertname="TiercelBackupOverdue"}', value: 1}
           - {labels: '{alertname="TiercelAccountingImbalance"}', value: 1}
-          - {labels: '{alertname="TiercelNodeInQuarantine"}', value: 1}
+          - {labels: '{alertname="TiercelMemberQuarantined"}', value: 1}
           - {labels: '{alertname="TiercelAlertsRejected"}', value: 1}
           - {labels: '{alertname="TiercelNotificationsStuck"}', value: 1}
           - {labels: '{alertname="TiercelNotificationsFailed"}', value: 1}

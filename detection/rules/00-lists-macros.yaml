@@ -1,8 +1,7 @@
 # Lists and macros for the rules in this directory.
 #
-# Files are loaded in the order of their names, and later files can override earlier ones. To adapt the rules to your
-# site, do not change these files. Add a file with a later name, and append to a list or add an exception there, for
-# example:
+# Files load in name order, and later files can override earlier ones. To tune the rules for your environment, don't
+# edit these files. Instead, add a file that sorts after them, and use it to extend a list or add an exception:
 #
 #   - list: expected_outbound_networks
 #     items: ['"203.0.113.0/24"']
@@ -12,10 +11,10 @@
 #     exceptions: [{name: backup, fields: proc.exepath, values: [/opt/backup/bin/backup-agent]}]
 #     override: {exceptions: append}
 #
-# 03-declarations.yaml has the lists for your automation, backups and audits.
+# Use the lists in 03-declarations.yaml to declare your automation, backups and audits.
 #
-# Macros named expected_* match no event by default. Replace them to define exceptions. Process names are
-# cut after 15 bytes, as in the kernel.
+# Macros named expected_* match nothing by default. Override them to define exceptions. Process names are truncated to
+# 15 bytes, as they are in the kernel.
 
 # ---------------------------------------------------------------------------------------------------------------------
 # Programs
@@ -38,7 +37,7 @@
     rpm, dnf, dnf5, yum, microdnf, packagekitd, rpm-ostree, zypper, apk, pacman, emerge, snapd, flatpak, flatpak-system-
     ]
 
-# Paths of package managers. Their child processes may change the system.
+# Package manager paths. Their child processes are allowed to modify the system.
 - list: package_manager_programs
   items: [
     /usr/bin/apt, /usr/bin/apt-get, /usr/bin/aptitude, /usr/bin/dpkg, /usr/bin/rpm, /bin/rpm, /usr/bin/dnf5, /usr/bin/microdnf, /usr/libexec/packagekitd, /usr/bin/rpm-ostree, /usr/bin/zypper,
@@ -50,14 +49,14 @@
 - list: configuration_managers
   items: [ansible, ansible-playboo, puppet, puppet-agent, chef-client, cinc-client, salt-minion, salt-call, cf-agent, cloud-init]
 
-# Paths and directories of configuration managers that run on the host which they configure.
+# Executables and install directories of configuration management tools that run on the managed host.
 - list: configuration_manager_programs
   items: [
     /usr/bin/ansible-playbook, /usr/bin/ansible-pull, /usr/local/bin/ansible-playbook, /usr/local/bin/ansible-pull, /usr/bin/puppet, /opt/puppetlabs,
     /usr/bin/chef-client, /opt/chef, /opt/cinc, /usr/bin/salt-minion, /usr/bin/salt-call, /opt/saltstack, /usr/sbin/cf-agent, /var/cfengine/bin, /usr/bin/cloud-init
     ]
 
-# runc renames its process twice while it enters a container. The names with brackets belong to these stages.
+# runc renames itself twice while entering a container. The bracketed names are those stages.
 - list: container_runtimes
   items: [
     dockerd, docker, docker-proxy, docker-init, containerd, containerd-shim, ctr, nerdctl, buildkitd, buildkit-runc,
@@ -65,8 +64,8 @@
     cri-dockerd, lxc-start, lxd, incusd, systemd-nspawn
     ]
 
-# Container engines start themselves as "exe" to unpack images and to set up networks.
-- list: engine_programs
+# Container engines re-execute themselves as "exe" to unpack images and set up networking.
+- list: container_engine_programs
   items: [/usr/bin/podman, /usr/bin/buildah, /usr/bin/dockerd, /usr/sbin/dockerd, /usr/bin/crio, /usr/local/bin/k3s]
 
 - list: image_builders
@@ -99,7 +98,7 @@
 - list: download_tools
   items: [curl, wget, wget2, ftp, lftp, tftp, aria2c, axel]
 
-# Further servers that read the private keys of certificates when they start.
+# Programs other than web and database servers that read private keys at startup.
 - list: key_readers
   items: [
     master, smtpd, tlsmgr, exim4, exim, dovecot, imap-login, pop3-login, slapd, openvpn, stunnel4, stunnel, mosquitto, beam.smp, vsftpd, proftpd, pure-ftpd, charon, charon-systemd, pluto,
@@ -114,11 +113,11 @@
 - list: miner_programs
   items: [xmrig, xmr-stak, minerd, cpuminer, cgminer, bfgminer, ethminer, phoenixminer, t-rex, lolMiner, nbminer, gminer, claymore, ccminer, teamredminer, nanominer, kdevtmpfsi, kinsing]
 
-# Programs that do not use the network in normal operation.
-- list: offline_programs
+# Programs that don't normally use the network.
+- list: non_network_programs
   items: [ls, cat, cp, mv, rm, ln, chmod, chown, mkdir, touch, dd, df, du, ps, top, id, whoami, uname, date, sleep, sort, head, tail, wc, cut, tr, sed, awk, mawk, gawk, grep, egrep, find, xargs, tee, base64, md5sum, sha1sum, sha256sum, gzip, gunzip, bzip2, xz, zstd, tar, cpio, strings, file, stat, env, true, "false"]
 
-# File names of programs that are started through links with other names.
+# Executables that are invoked through links with different names.
 - list: multi_call_programs
   items: [kmod, udevadm, newgrp, vipw, systemd, systemd-executor, xtables-nft-multi, xtables-legacy-multi, mariadbd]
 
@@ -134,7 +133,7 @@
     /x86_64-bottlerocket-linux-gnu/sys-root/usr/lib/systemd/systemd-executor, /aarch64-bottlerocket-linux-gnu/sys-root/usr/lib/systemd/systemd-executor
     ]
 
-# Accounts of services, which have no interactive logins.
+# Accounts that run services and never log in interactively.
 - list: service_accounts
   items: [daemon, bin, sys, mail, news, uucp, proxy, www-data, nginx, apache, http, httpd, tomcat, jetty, wildfly, mysql, mariadb, postgres, mongodb, mongod, redis, memcache, memcached, rabbitmq, elasticsearch, kafka, zookeeper, etcd, grafana, prometheus, jenkins, gitlab-runner, git, postfix, dovecot, exim, Debian-exim, named, bind, unbound, dnsmasq, ntp, _chrony, chrony, sshd, nobody, ftp, squid, haproxy]
 
@@ -151,16 +150,16 @@
 - list: system_program_directories
   items: [/bin, /sbin, /lib, /lib64, /usr, /opt, /snap, /nix/store, /run/current-system, /var/lib/dpkg/info]
 
-# Further directories of programs, which count only on the host: a container can have a writable volume at any of them.
-# They belong to Bottlerocket, NixOS, Flatcar, Fedora CoreOS, snap on Fedora, k3s, RKE2, k0s and minikube. On other
-# systems, only root can create them.
+# Additional program directories used by Bottlerocket, NixOS, Flatcar, Fedora CoreOS, snap on Fedora, k3s, RKE2, k0s and
+# minikube. On other systems, only root can create them. They're trusted only on the host, because a container can mount
+# a writable volume at any of these paths.
 - list: host_program_directories
   items: [
     /x86_64-bottlerocket-linux-gnu/sys-root/usr, /aarch64-bottlerocket-linux-gnu/sys-root/usr, /run/wrappers, /oem/bin, /var/usrlocal, /var/lib/snapd/snap,
     /var/lib/rancher/k3s/data, /var/lib/rancher/rke2/data, /var/lib/k0s/bin, /var/lib/minikube/binaries
     ]
 
-- list: scratch_directories
+- list: temp_directories
   items: [/tmp, /var/tmp, /dev/shm, /run/user, /dev/mqueue]
 
 - list: secret_files
@@ -183,7 +182,7 @@
     /var/log/journal, /run/log/journal, /var/log/sudo.log, /var/log/sudo-io
     ]
 
-- list: schedule_directories
+- list: cron_paths
   items: [/etc/crontab, /etc/anacrontab, /etc/cron.d, /etc/cron.hourly, /etc/cron.daily, /etc/cron.weekly, /etc/cron.monthly, /var/spool/cron, /var/spool/anacron, /var/spool/at]
 
 - list: unit_directories
@@ -193,10 +192,10 @@
     /lib/systemd/system-generators, /usr/lib/systemd/system-generators, /etc/systemd/system-generators
     ]
 
-- list: global_shell_configuration
+- list: global_shell_startup_files
   items: [/etc/profile, /etc/profile.d, /etc/bash.bashrc, /etc/bashrc, /etc/zsh, /etc/zshrc, /etc/csh.cshrc, /etc/csh.login, /etc/environment, /etc/fish, /etc/skel]
 
-- list: personal_shell_configuration
+- list: user_shell_startup_files
   items: [.bashrc, .bash_profile, .bash_login, .bash_logout, .bash_aliases, .profile, .zshrc, .zprofile, .zshenv, .zlogin, .zlogout, .cshrc, .tcshrc, .login, .kshrc, .inputrc, .xprofile, .pam_environment, config.fish]
 
 # Writing to one of these files makes the kernel run a program as root on the host, outside of all namespaces.
@@ -209,15 +208,15 @@
 - list: private_networks
   items: ['"10.0.0.0/8"', '"172.16.0.0/12"', '"192.168.0.0/16"', '"100.64.0.0/10"', '"169.254.0.0/16"', '"127.0.0.0/8"', '"fc00::/7"', '"fe80::/10"', '"::1/128"']
 
-# Destinations that all programs may connect to. The default is a documentation address, because the list must not be
-# empty.
+# Destinations that any program may connect to. The list can't be empty, so it defaults to an address reserved for
+# documentation.
 - list: expected_outbound_networks
   items: ['"192.0.2.1/32"']
 
 - list: expected_interpreter_ports
   items: [80, 443, 3000, 3001, 4000, 5000, 5001, 8000, 8001, 8008, 8080, 8081, 8082, 8088, 8090, 8443, 8888, 9000, 9090, 9091, 9100]
 
-- list: miner_pool_ports
+- list: mining_pool_ports
   items: [3333, 4444, 5555, 5556, 7777, 9999, 14433, 14444, 20535, 45560, 45700]
 
 - list: cloud_metadata_addresses
@@ -226,7 +225,7 @@
 # ---------------------------------------------------------------------------------------------------------------------
 # Events
 
-# Matches no event, because event numbers start at 1.
+# Never matches, because event numbers start at 1.
 - macro: never_true
   condition: (evt.num = 0)
 
@@ -236,10 +235,10 @@
 - macro: program_started
   condition: (evt.type in (execve, execveat) and not evt.failed = true)
 
-- macro: file_opened_to_read
+- macro: file_opened_for_reading
   condition: (evt.type in (open, openat, openat2, open_by_handle_at) and evt.is_open_read = true and fd.typechar = 'f' and not evt.failed = true)
 
-- macro: file_opened_to_write
+- macro: file_opened_for_writing
   condition: (((evt.type in (open, openat, openat2, open_by_handle_at) and evt.is_open_write = true) or evt.type = creat) and fd.typechar = 'f' and not evt.failed = true)
 
 - macro: file_removed
@@ -254,19 +253,19 @@
 - macro: symbolic_link_created
   condition: (evt.type in (symlink, symlinkat) and not evt.failed = true)
 
-# A file or a whole directory got the name in fs.path.written.
+# A file or an entire directory was renamed or linked to fs.path.written.
 - macro: moved_into_place
   condition: (file_renamed or hard_link_created or symbolic_link_created)
 
-# All ways to change what fs.path.written contains.
-- macro: put_into_place
-  condition: (file_opened_to_write or moved_into_place or (evt.type in (mknod, mknodat, truncate) and succeeded))
+# Any operation that changes the contents of fs.path.written.
+- macro: file_written_or_replaced
+  condition: (file_opened_for_writing or moved_into_place or (evt.type in (mknod, mknodat, truncate) and succeeded))
 
-# The ways that discard the previous content.
+# Operations that discard the previous contents.
 - macro: file_overwritten
-  condition: ((file_opened_to_write and evt.arg.flags contains O_TRUNC) or moved_into_place or (evt.type in (creat, truncate) and succeeded))
+  condition: ((file_opened_for_writing and evt.arg.flags contains O_TRUNC) or moved_into_place or (evt.type in (creat, truncate) and succeeded))
 
-# The result of a non-blocking connect is EINPROGRESS.
+# A non-blocking connect returns EINPROGRESS.
 - macro: connection_opened
   condition: (evt.type = connect and fd.typechar in ('4', '6') and (evt.rawres >= 0 or evt.res = EINPROGRESS))
 
@@ -280,8 +279,8 @@
 - macro: in_container
   condition: (container.id != host)
 
-# The nodes of GKE have programs in /home/kubernetes/bin. Elsewhere that directory can belong to a user, so it counts
-# only for processes of root.
+# GKE nodes keep programs in /home/kubernetes/bin. On other systems a regular user could own that directory, so it's
+# trusted only for root processes.
 - macro: run_from_system_directory
   condition: >
     (proc.exepath pmatch (system_program_directories)
@@ -296,11 +295,11 @@
     (proc.name in (interpreters) or proc.exepath glob '/usr/*bin/python*' or proc.exepath glob '/usr/*bin/perl*' or proc.exepath glob '/usr/*bin/ruby*' or proc.exepath glob '/usr/*bin/php*' or proc.exepath glob '/usr/*bin/node*'
      or proc.exepath startswith /usr/libexec/platform-python)
 
-# An interpreter whose program is an argument, as with `python3 -c`, `perl -e` or `php -r`.
-- macro: runs_code_of_its_arguments
+# For example, `python3 -c`, `perl -e` or `php -r`.
+- macro: runs_inline_code
   condition: (is_interpreter and proc.args regex '(-[^ ]+ )*-[a-zA-Z]*[cer] .*' and not proc.script exists)
 
-# For a script, the first argument of the interpreter is its path. One option before the path is allowed.
+# The script's path must be the interpreter's first argument, or follow a single option.
 - macro: is_system_script
   condition: >
     ((is_interpreter or proc.exepath in (/bin/sh, /bin/dash, /bin/bash, /usr/bin/sh, /usr/bin/dash, /usr/bin/bash))
@@ -308,53 +307,57 @@
      and (proc.args startswith /usr/ or proc.args startswith /opt/ or proc.args startswith /bin/ or proc.args startswith /sbin/ or proc.args startswith /etc/
           or proc.args glob '-? /usr/*' or proc.args glob '-?? /usr/*' or proc.args glob '-??? /usr/*'))
 
-# A process name is accepted only if the executable or script has that name and is in a system directory. A link named
-# "passwd" to cat and a script with this name in /tmp are not accepted.
+# A process name is trusted only if the executable or script really has that name and is in a system directory. This
+# rejects a link named "passwd" that points to cat, and a script named "passwd" in /tmp.
 - macro: is_genuine
   condition: (run_from_system_directory and (proc.exepath contains val(proc.name) or basename(proc.exepath) in (multi_call_programs) or is_system_script))
 
-# A shell or an interpreter that reads its commands from its input, and not from a script or an argument.
-- macro: runs_its_input
+# A shell or interpreter that was given neither a script nor inline code.
+- macro: runs_code_from_stdin
   condition: >
     (((is_shell or basename(proc.exepath) in (shells)) and proc.args regex '([a-z]*sh( |$))?(([-+][a-bd-z]*|--[a-z]+|pipefail|/dev/stdin)( |$))*((-[a-z]*s|/dev/stdin)( .*)?)?')
      or (is_interpreter and proc.args regex '(-[BEISiuw]+( |$))*((-|/dev/stdin)( .*)?)?'))
 
-# The pager that a package manager starts can run any command for the user. Any user can make a shell run other code
-# before a script, for example with BASH_ENV, so rules trust the path of a script only in processes of root.
+# Pagers are excluded because they let the user run any command. Script paths are trusted only for root processes,
+# because any user can make a shell run other code before the script, for example with BASH_ENV.
 - macro: run_by_package_manager
   condition: >
     ((proc.name in (package_managers) and is_genuine)
      or ((proc.aexepath in (package_manager_programs) or (user.uid = 0 and proc.aprogram in (package_manager_programs)))
          and not proc.aname in (less, more, pager)))
 
-# A configuration manager runs whatever it is told to. So it is trusted as a service or a job, but not in a login.
+# Configuration management tools run arbitrary commands, so they're trusted in services and scheduled jobs but not in
+# login sessions.
 - macro: run_by_configuration_manager
   condition: >
     ((proc.program pmatch (configuration_manager_programs) or proc.aprogram pmatch (configuration_manager_programs))
      and user.uid = 0 and not origin.kind = login)
 
-# Runtimes are installed in many directories, and runc starts a copy of itself, so is_genuine does not apply.
+# is_genuine doesn't work here, because runtimes are installed in many different directories and runc executes a copy of
+# itself.
 - macro: is_container_runtime
   condition: >
-    ((proc.name in (container_runtimes) or proc.name startswith 'runc:[' or proc.exepath startswith '/memfd:runc_cloned:' or (proc.name = exe and proc.exepath in (engine_programs)))
-     and not is_interpreter and not basename(proc.exepath) in (shells, offline_programs) and not proc.exepath pmatch (scratch_directories))
+    ((proc.name in (container_runtimes) or proc.name startswith 'runc:[' or proc.exepath startswith '/memfd:runc_cloned:' or (proc.name = exe and proc.exepath in (container_engine_programs)))
+     and not is_interpreter and not basename(proc.exepath) in (shells, non_network_programs) and not proc.exepath pmatch (temp_directories))
 
-# systemd 255 and later prepares each service in this program, whose name is the number of a descriptor at first.
+# systemd 255 and later sets up each service in systemd-executor, whose process name starts out as a file descriptor
+# number.
 - macro: is_service_launcher
   condition: >
     (proc.exepath in (systemd_executor_programs)
      and not proc.is_exe_upper_layer = true and proc.aname = systemd
      and proc.pexepath in (systemd_programs, systemd_executor_programs))
 
-# A step of an image build. Unlike other containers, it has no monitor process between itself and the engine. Docker's
-# classic builder is the exception: it runs each step from an image without a name.
+# Unlike other containers, an image build step has no monitor process between it and the engine. Docker's classic
+# builder is the exception, and is recognized by the unnamed image that each step runs from.
 - macro: run_by_image_builder
   condition: >
     ((proc.aexepath in (image_builders) and not proc.aname in (conmon, conmonrs, containerd-shim))
      or (container.type = docker and container.image startswith 'sha256:' and not k8s.pod.name exists and not container.labels contains com.docker.compose))
 
-# The entrypoint of a container and its children, in the first seconds. Commands of "exec" have another session. A
-# process that imitates a start with new namespaces has CAP_SYS_ADMIN in them.
+# A container's entrypoint and its children, for the first 15 seconds. Commands run with "exec" don't match, because
+# they're in a different session. A process that fakes a container start by creating namespaces gives itself away by
+# having CAP_SYS_ADMIN in them.
 - macro: container_is_starting
   condition: >
     (in_container and container.duration < 15000000000 and proc.sid = 1 and proc.tty = 0 and not proc.aname in (web_servers)
@@ -363,12 +366,11 @@
 - macro: run_by_web_server
   condition: (proc.pname in (web_servers) or proc.pname startswith php-fpm)
 
-# A web server is an ancestor, for example through a CGI program.
-# A child of a web server that is none of its workers. On Debian, the name of PHP-FPM ends with its version.
-- macro: is_helper_of_web_server
+# A web server's child process, other than a worker. On Debian, PHP-FPM's process name has a version suffix.
+- macro: is_web_server_helper
   condition: (run_by_web_server and not proc.name in (web_servers) and not (proc.name startswith php-fpm and is_genuine))
 
-- macro: is_below_web_server
+- macro: has_web_server_ancestor
   condition: >
     (proc.aname in (web_servers) or proc.aname startswith php-fpm or proc.aname in (fcgiwrap, php-cgi)
      or (proc.aname = java and user.name in (tomcat, jetty, wildfly, www-data)))

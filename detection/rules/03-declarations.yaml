@@ -1,36 +1,38 @@
-# What is automation at your site. All four lists are empty. Fill them in a file of your own, as docs/tasks/automation.md shows:
+# Declares the automation in your environment. All four lists are empty by default. Extend them in your own rule file,
+# as described in docs/tasks/automation.md:
 #
 #   - list: automation_accounts
 #     items: [ansible, deploy]
 #     override: {items: append}
 
-# Accounts that change the configuration of hosts. Their logins and jobs count, also after sudo. Becoming such an
-# account with su or sudo does not count.
+# Accounts that manage host configuration. This covers their login sessions and scheduled jobs, even after they use
+# sudo. It doesn't cover users who switch to one of these accounts with su or sudo.
 - list: automation_accounts
   items: []
 
-# Jobs of root and services that change the configuration, by origin.name: a timer, a command in a crontab, or a unit.
+# Services and root-owned scheduled jobs that manage configuration. Each item is an origin.name: a timer, crontab
+# command or unit.
 - list: automation_jobs
   items: []
 
-# Jobs of root and services that only read secrets, by origin.name.
+# Services and root-owned scheduled jobs that only need to read secrets. Each item is an origin.name.
 - list: backup_and_audit_jobs
   items: []
 
-# Paths of programs and scripts that may read secrets, whoever starts them. Their children count too. A script
-# counts only if it runs as root.
+# Paths of programs and scripts that may read secrets no matter who runs them. This covers their child processes too.
+# Scripts are trusted only when they run as root.
 - list: backup_and_audit_programs
   items: []
 
-# Any user can write a crontab with the command of a declared job, so only the jobs of root count.
-- macro: is_job_of_root
+# Only root's jobs are trusted, because any user can put a declared job's command in their own crontab.
+- macro: is_root_job
   condition: (origin.kind = job and origin.user = root)
 
 - macro: is_declared_automation
-  condition: (origin.user in (automation_accounts) or (origin.name in (automation_jobs) and (is_job_of_root or origin.kind = service)))
+  condition: (origin.user in (automation_accounts) or (origin.name in (automation_jobs) and (is_root_job or origin.kind = service)))
 
-# Distributions run these programs as scheduled jobs. A person can make them print what they read, so they need a
-# declaration in a login.
+# Distributions run these programs as scheduled jobs. A user can make them print what they read, so they aren't trusted
+# in login sessions unless you declare them.
 - list: scheduled_audit_programs
   items: [/usr/bin/etckeeper, /usr/sbin/lynis, /usr/bin/aide, /usr/sbin/aide, /usr/bin/debsums, /usr/bin/rkhunter, /usr/sbin/chkrootkit]
 
@@ -38,8 +40,8 @@
   condition: >
     (proc.exepath in (backup_and_audit_programs) or proc.aexepath in (backup_and_audit_programs)
      or (user.uid = 0 and (proc.program in (backup_and_audit_programs) or proc.aprogram in (backup_and_audit_programs)))
-     or (origin.name in (backup_and_audit_jobs) and (is_job_of_root or origin.kind = service))
-     or (is_job_of_root and (proc.program in (scheduled_audit_programs) or proc.aprogram in (scheduled_audit_programs))))
+     or (origin.name in (backup_and_audit_jobs) and (is_root_job or origin.kind = service))
+     or (is_root_job and (proc.program in (scheduled_audit_programs) or proc.aprogram in (scheduled_audit_programs))))
 
-- macro: run_by_administration
+- macro: run_by_trusted_automation
   condition: (run_by_package_manager or run_by_configuration_manager or is_declared_automation)

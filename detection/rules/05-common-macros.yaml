@@ -1,5 +1,5 @@
-# Names that rules for Falco commonly use, so that such a rule loads without Falco's own files. If these files are
-# loaded, their definitions replace the ones here. No built-in rule uses these names.
+# Lists and macros that Falco rules commonly use, so that those rules load without Falco's own rule files. If Falco's
+# files are loaded, their definitions replace these. No built-in rule uses these names.
 
 - list: shell_binaries
   items: [sh, bash, dash, ash, zsh, ksh, csh, tcsh]
@@ -17,10 +17,10 @@
   condition: (in_container)
 
 - macro: open_read
-  condition: (file_opened_to_read)
+  condition: (file_opened_for_reading)
 
 - macro: open_write
-  condition: (file_opened_to_write)
+  condition: (file_opened_for_writing)
 
 - macro: rename
   condition: (evt.type in (rename, renameat, renameat2))

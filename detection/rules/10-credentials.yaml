@@ -1,6 +1,6 @@
-# Access to secrets: password hashes, keys, tokens.
+# Credential access: password hashes, keys and tokens.
 
-# Debian's tools for PostgreSQL are written in Perl, which reads /etc/shadow whenever root looks up an account.
+# Debian's PostgreSQL tools are written in Perl, which reads /etc/shadow whenever root looks up an account.
 - macro: is_account_reader
   condition: >
     (is_service_launcher or (proc.program glob '/usr/bin/pg_*cluster*' and fd.name = /etc/shadow) or is_genuine
@@ -14,32 +14,32 @@
 
 - rule: Sensitive file read by unexpected program
   desc: >
-    Password hashes, sudo policy or private keys were read by a program that neither checks logins nor manages accounts.
-    Attackers do this to gain further access. Process names are accepted only for programs in directories that only root
-    can write to.
-    False positives: backups and audits. Declare them as docs/tasks/automation.md describes, or add an exception.
-    What to do: check the parent processes and the login user. If a person or a script has read /etc/shadow, treat all
-    its password hashes as compromised.
+    Password hashes, the sudo policy or private keys were read by a program that doesn't handle authentication or
+    account management. Attackers read these files to expand their access. A process name is trusted only if the program
+    is in a directory that only root can write to.
+    False positives: backups and audits. Declare them (see docs/tasks/automation.md), or add an exception.
+    What to do: check the parent processes and the login user. If a person or script read /etc/shadow, treat every
+    password hash in it as compromised.
   condition: >
-    file_opened_to_read
+    file_opened_for_reading
     and (fd.name in (secret_files) or fd.name pmatch (secret_directories) or (fd.name glob '/etc/tiercel/*.key' and not (proc.name startswith tiercel and is_genuine))
          or (fd.name glob '/etc/ssh/ssh_host_*_key' and not (proc.name in (ssh-keygen, ssh-keysign) and is_genuine)))
     and not is_account_reader
     and not is_key_reader
-    and not run_by_administration and not is_backup_or_audit
+    and not run_by_trusted_automation and not is_backup_or_audit
     and not is_container_runtime
   output: Sensitive file read by unexpected program | file=%fd.name asked=%fd.nameraw user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: WARNING
   tags: [host, container, filesystem, mitre_credential_access, T1003.008, T1552.004]
-  twins: [Read sensitive file untrusted, Read sensitive file trusted after startup, Directory traversal monitored file read]
+  overlaps: [Read sensitive file untrusted, Read sensitive file trusted after startup, Directory traversal monitored file read]
   examples:
     fires:
       - {evt.type: openat, evt.is_open_read: true, fd.typechar: f, fd.name: /etc/shadow, proc.name: cat, proc.exepath: /usr/bin/cat, proc.cmdline: cat /etc/shadow, user.name: root}
       - {evt.type: openat, evt.is_open_read: true, fd.typechar: f, fd.name: /etc/sudoers.d/deploy, proc.name: python3, proc.exepath: /usr/bin/python3.11}
-      # With an accepted name: a link to another program, and a script.
+      # A trusted name on a link to another program, and on a script.
       - {evt.type: openat, evt.is_open_read: true, fd.typechar: f, fd.name: /etc/shadow, proc.name: passwd, proc.exepath: /usr/bin/cat, proc.args: /etc/shadow}
       - {evt.type: openat, evt.is_open_read: true, fd.typechar: f, fd.name: /etc/shadow, proc.name: login, proc.exepath: /usr/bin/dash, proc.args: /tmp/login}
-      # With an accepted name, but not in a system directory.
+      # A trusted name outside the system directories.
       - {evt.type: openat, evt.is_open_read: true, fd.typechar: f, fd.name: /etc/shadow, proc.name: sshd, proc.exepath: /tmp/sshd}
       - {evt.type: openat, evt.is_open_read: true, fd.typechar: f, fd.name: /etc/shadow, proc.name: sshd, proc.exepath: /var/lib/rancher/k3s/storage/pvc-1/sshd}
       - {evt.type: openat, evt.is_open_read: true, fd.typechar: f, fd.name: /etc/shadow, proc.name: sshd, proc.exepath: /var/lib/rancher/k3s/data/sshd, container.id: 3ad7b26ded6d}
@@ -57,36 +57,35 @@
       - {evt.type: openat, evt.is_open_read: true, fd.typechar: f, fd.name: /etc/hostname, proc.name: cat, proc.exepath: /usr/bin/cat}
       - {evt.type: openat, evt.is_open_read: true, evt.failed: true, fd.typechar: f, fd.name: /etc/shadow, proc.name: cat, proc.exepath: /usr/bin/cat}
 
-- macro: hidden_personal_secret
+- macro: user_credential_dotfile
   condition: >
     (fd.name glob '*/.ssh/id_*' or fd.name glob '*/.aws/credentials' or fd.name glob '*/.config/gcloud/*credentials*' or fd.name glob '*/.azure/*Token*'
      or fd.name glob '*/.kube/config' or fd.name glob '*/.docker/config.json' or fd.name glob '*/.git-credentials' or fd.name glob '*/.gnupg/private-keys*'
      or fd.name glob '*/.pgpass' or fd.name glob '*/.my.cnf' or fd.name glob '*/.netrc' or fd.name glob '*/.oci/*' or fd.name glob '*/.vault-token'
      or fd.name glob '*/.mozilla/*/logins.json' or fd.name glob '*/.mozilla/*/key4.db' or fd.name glob '*/.*/Login Data')
 
-# The test for "/." changes no result. It spares most events all the other tests.
-- macro: personal_secret
-  condition: ((hidden_personal_secret and fd.name contains /.) or fd.name in (/etc/kubernetes/admin.conf, /etc/rancher/k3s/k3s.yaml))
+# The "/." check is only an optimization. It lets most events skip the glob matches.
+- macro: user_credential_file
+  condition: ((user_credential_dotfile and fd.name contains /.) or fd.name in (/etc/kubernetes/admin.conf, /etc/rancher/k3s/k3s.yaml))
 
-- rule: Personal keys or cloud credentials read by unexpected program
+- rule: User keys or cloud credentials read by unexpected program
   desc: >
-    A private key, a cloud credential or a cluster configuration in a home directory was read by a shell tool or
-    a program in a temporary directory, and not by the client that normally uses it. Credential stealers
-    collect these files.
-    False positives: users who copy their own keys, and deployment scripts.
+    A user's private key, cloud credentials or kubeconfig were read by a shell utility or a program in a temporary
+    directory instead of the usual client. Credential stealers target these files.
+    False positives: deployment scripts, and users copying their own keys.
     What to do: check whether the same process tree created an archive or uploaded data. If in doubt, rotate the
-    credential.
+    credentials.
   condition: >
-    file_opened_to_read and personal_secret
-    and (proc.name in (offline_programs) or proc.name in (shells) or proc.name in (file_transfer_tools) or proc.name in (relay_tools) or proc.exepath pmatch (scratch_directories)
+    file_opened_for_reading and user_credential_file
+    and (proc.name in (non_network_programs) or proc.name in (shells) or proc.name in (file_transfer_tools) or proc.name in (relay_tools) or proc.exepath pmatch (temp_directories)
          or proc.name in (sftp-server, zip, 7z, xxd, od))
     and not fd.name endswith .pub
     and not (fd.nameraw endswith /.netrc and proc.name in (download_tools) and is_genuine and not proc.args contains anyof (.netrc, '.{', '.['))
-    and not run_by_administration and not is_backup_or_audit
-  output: Personal keys or cloud credentials read by unexpected program | file=%fd.name user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
+    and not run_by_trusted_automation and not is_backup_or_audit
+  output: User keys or cloud credentials read by unexpected program | file=%fd.name user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: WARNING
   tags: [host, container, filesystem, mitre_credential_access, T1552.001, T1552.004]
-  twins: [Read ssh information]
+  overlaps: [Read ssh information]
   examples:
     fires:
       - {evt.type: openat, evt.is_open_read: true, fd.typechar: f, fd.name: /home/ann/.ssh/id_ed25519, proc.name: cat, proc.exepath: /usr/bin/cat}
@@ -96,7 +95,7 @@
       - {evt.type: openat, evt.is_open_read: true, fd.typechar: f, fd.name: /home/ann/.ssh/id_ed25519.pub, proc.name: cat, proc.exepath: /usr/bin/cat}
       - {evt.type: openat, evt.is_open_read: true, fd.typechar: f, fd.name: /home/ann/.kube/config, proc.name: kubectl, proc.exepath: /usr/bin/kubectl}
 
-- list: names_of_secrets
+- list: credential_search_terms
   items: [
     id_rsa, id_dsa, id_ecdsa, id_ed25519, authorized_keys, .pem, .kdbx, .pgpass, .netrc, .git-credentials, .vault-token, wallet.dat,
     .aws/credentials, .kube/config, /gcloud, 'name credentials', 'name *credentials', "*.key", "*.p12", "*.pfx", "*password"
@@ -104,26 +103,26 @@
 
 - rule: Search for keys or passwords
   desc: >
-    A search tool was started with the name of a key or credential file, with the header of a private key, or with
-    a word such as "password" for a whole directory of the system. Attackers typically do this shortly after they gain
-    access.
-    False positives: secret scanners in build pipelines, and administrators.
-    What to do: check the full command line, the parent processes and which files it could have found.
+    A command searched for key or credential files, looked for private key headers, or scanned an entire system
+    directory for a word such as "password". Attackers typically do this soon after gaining access.
+    False positives: administrators, and secret scanners in build pipelines.
+    What to do: review the full command line and the parent processes, and work out which files the search could have
+    found.
   condition: >
     program_started
     and ((proc.name in (find, fd, fdfind, locate, plocate, mlocate)
-          and (proc.args contains anyof (names_of_secrets) or proc.args regex '(.*[ /*])?[.](ssh|gnupg|aws|azure|oci|kube|docker)([ /*].*)?')
+          and (proc.args contains anyof (credential_search_terms) or proc.args regex '(.*[ /*])?[.](ssh|gnupg|aws|azure|oci|kube|docker)([ /*].*)?')
           and not (proc.args regex '.*-exec ch(mod|own) [^{]*[{][}] [;+]' and not proc.args regex '.*-exec.*-exec.*'))
          or (proc.name in (grep, egrep, fgrep, rg, ag, ack)
              and (proc.args contains 'BEGIN RSA PRIVATE' or proc.args contains 'BEGIN OPENSSH PRIVATE' or proc.args contains 'BEGIN PRIVATE' or proc.args contains 'BEGIN EC PRIVATE'
                   or proc.args contains aws_secret_access_key
                   or ((proc.name in (rg, ag, ack) or proc.args regex '(.* )?(-[a-zA-Z]*[rR]|--recursive).*')
                       and proc.args regex '.* /((etc|home|root|var|var/www|opt|srv)/?)?( .*)?' and proc.args icontains anyof (passw, secret, token)))))
-    and not run_by_administration and not is_backup_or_audit
+    and not run_by_trusted_automation and not is_backup_or_audit
   output: Search for keys or passwords | user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: WARNING
   tags: [host, container, process, mitre_credential_access, mitre_discovery, T1552.001, T1552.004, T1083]
-  twins: [Search Private Keys or Passwords, Find AWS Credentials]
+  overlaps: [Search Private Keys or Passwords, Find AWS Credentials]
   examples:
     fires:
       - {evt.type: execve, proc.name: find, proc.args: / -name id_rsa, proc.cmdline: find / -name id_rsa}
@@ -140,15 +139,15 @@
 
 - rule: Link to a sensitive file created
   desc: >
-    A hard or symbolic link to a file or directory with secrets was created. Through the link, another process, a backup
-    job or a web server can disclose the content without using the original path. Links to directories with
-    programs or scheduled jobs are reported too, because they disguise changes.
-    False positives: image builders and tools that manage dotfiles.
-    What to do: remove the link and find out which processes read the directory that contains it.
+    A hard link or symlink was created to a file or directory that holds secrets. Another process, such as a backup job
+    or web server, can then leak the contents without using the original path. Links to system binary and cron
+    directories are also reported, because they can disguise changes.
+    False positives: image builders and dotfile managers.
+    What to do: remove the link, and find out which processes read the directory it was in.
   condition: >
     (hard_link_created or symbolic_link_created)
-    and (fs.path.linked in (secret_files) or fs.path.linked pmatch (secret_directories) or fs.path.linked in (/, /etc, /root, binary_directories, schedule_directories) or fs.path.linked endswith /.ssh)
-    and not run_by_administration
+    and (fs.path.linked in (secret_files) or fs.path.linked pmatch (secret_directories) or fs.path.linked in (/, /etc, /root, binary_directories, cron_paths) or fs.path.linked endswith /.ssh)
+    and not run_by_trusted_automation
     and not (proc.name in (account_tools) and is_genuine and fs.path.written startswith /etc/)
     and not (proc.name = systemd-tmpfile and is_genuine)
     and not (proc.program glob '/*/certbot' and is_genuine and fs.path.written pmatch (/etc/letsencrypt))
@@ -156,7 +155,7 @@
   output: Link to a sensitive file created | target=%fs.path.linked link=%fs.path.written call=%evt.type user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: WARNING
   tags: [host, container, filesystem, mitre_credential_access, mitre_defense_evasion, T1003.008, T1036]
-  twins: [Create Symlink Over Sensitive Files, Create Hardlink Over Sensitive Files]
+  overlaps: [Create Symlink Over Sensitive Files, Create Hardlink Over Sensitive Files]
   examples:
     fires:
       - {evt.type: linkat, fs.path.linked: /etc/shadow, fs.path.written: /tmp/a, proc.name: ln}
@@ -166,23 +165,22 @@
       - {evt.type: linkat, fs.path.linked: /srv/data/a, fs.path.written: /srv/data/b, proc.name: ln}
       - {evt.type: linkat, fs.path.linked: /etc/shadow, fs.path.written: /etc/shadow.dpkg-tmp, proc.name: dpkg, proc.exepath: /usr/bin/dpkg}
 
-- rule: Memory or environment of another process read
+- rule: Process memory or environment read
   desc: >
-    A shell tool, an interpreter or a program outside the system directories read the memory or the environment of
-    another process.
-    Attackers do this to obtain credentials that are not stored on disk.
+    A shell utility, interpreter or program outside the system directories read another process's memory or environment
+    variables. Attackers do this to steal credentials that aren't stored on disk.
     False positives: debuggers and profilers written in scripting languages.
-    What to do: find the process with the PID in the file name, and treat its secrets as compromised.
+    What to do: identify the target process from the PID in the file path, and treat its secrets as compromised.
   condition: >
-    ((file_opened_to_read and ((fd.name endswith /mem and not evt.is_open_write = true) or fd.name endswith /environ) and fd.name regex '/proc/[0-9].*')
+    ((file_opened_for_reading and ((fd.name endswith /mem and not evt.is_open_write = true) or fd.name endswith /environ) and fd.name regex '/proc/[0-9].*')
      or (evt.type = process_vm_readv and succeeded and not in_container))
-    and (proc.name in (offline_programs) or is_shell or is_interpreter or proc.exepath pmatch (scratch_directories) or (fd.name endswith /mem and not run_from_system_directory))
-    and not run_by_administration and not is_backup_or_audit and not (proc.program = /usr/sbin/needrestart and user.uid = 0)
+    and (proc.name in (non_network_programs) or is_shell or is_interpreter or proc.exepath pmatch (temp_directories) or (fd.name endswith /mem and not run_from_system_directory))
+    and not run_by_trusted_automation and not is_backup_or_audit and not (proc.program = /usr/sbin/needrestart and user.uid = 0)
     and not proc.name in (ps, top)
-  output: Memory or environment of another process read | file=%fd.name user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
+  output: Process memory or environment read | file=%fd.name user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: WARNING
   tags: [host, container, filesystem, mitre_credential_access, T1003.007, T1552.007]
-  twins: [Read environment variable from /proc files]
+  overlaps: [Read environment variable from /proc files]
   examples:
     fires:
       - {evt.type: openat, evt.is_open_read: true, fd.typechar: f, fd.name: /proc/1/environ, proc.name: cat, proc.exepath: /usr/bin/cat}
@@ -193,14 +191,14 @@
 
 - rule: Shell history read
   desc: >
-    A search tool or another shell tool read the history of a shell. Histories contain passwords that were typed as
-    arguments, and the names of other hosts.
-    False positives: people who search their own history.
-    What to do: check whose history it is, and where the output of the program went.
+    A search tool or other shell utility read a shell history file. These files can reveal hostnames, and passwords that
+    were typed on the command line.
+    False positives: users searching their own history.
+    What to do: check whose history was read and where the output went.
   condition: >
-    file_opened_to_read and fd.name endswith _history and fd.filename in (.bash_history, .zsh_history, .sh_history)
-    and (proc.name in (offline_programs, file_transfer_tools, relay_tools, logger, rg) or proc.exepath pmatch (scratch_directories))
-    and not run_by_administration and not is_backup_or_audit
+    file_opened_for_reading and fd.name endswith _history and fd.filename in (.bash_history, .zsh_history, .sh_history)
+    and (proc.name in (non_network_programs, file_transfer_tools, relay_tools, logger, rg) or proc.exepath pmatch (temp_directories))
+    and not run_by_trusted_automation and not is_backup_or_audit
   output: Shell history read | file=%fd.name user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
   priority: NOTICE
   tags: [host, container, filesystem, mitre_credential_access, T1552.003]
@@ -210,17 +208,17 @@
     quiet:
       - {evt.type: openat, evt.is_open_read: true, fd.typechar: f, fd.name: /home/ann/.bash_history, fd.filename: .bash_history, proc.name: bash}
 
-- rule: File accesses intercepted by unexpected program
+- rule: File access intercepted by unexpected program
   desc: >
-    A shell, an interpreter or a program outside the system directories created a fanotify group. The kernel then passes
-    it descriptors of the files that other processes open, so it can read secrets without opening them.
-    False positives: virus scanners and file monitors.
-    What to do: list the watched files in /proc/PID/fdinfo, and treat them as disclosed.
+    A shell, interpreter or program outside the system directories created a fanotify group. The kernel then hands it
+    descriptors for files that other processes open, so it can read secrets without opening them itself.
+    False positives: antivirus scanners and file monitors.
+    What to do: look up the watched files in /proc/PID/fdinfo, and treat their contents as exposed.
   condition: >
     evt.type = fanotify_init and succeeded
     and (is_shell or is_interpreter or not run_from_system_directory)
     and not is_agent
-  output: File accesses intercepted by unexpected program | user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
+  output: File access intercepted by unexpected program | user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: WARNING
   tags: [host, container, filesystem, mitre_credential_access, mitre_collection, T1005]
   examples:
@@ -229,17 +227,17 @@
     quiet:
       - {evt.type: fanotify_init, proc.name: fapolicyd, proc.exepath: /usr/sbin/fapolicyd}
 
-- rule: Kubernetes service token read by a shell tool
+- rule: Kubernetes service account token read by a shell utility
   desc: >
-    The token that a pod uses for the Kubernetes API was read by a shell tool or a file transfer tool. Applications read
-    it through their client library.
-    False positives: start scripts that call the API with curl.
-    What to do: check the audit log of the cluster for requests with this token, and rotate it.
+    A shell utility or file transfer tool read a pod's Kubernetes API token. Applications normally read the token
+    through a client library.
+    False positives: startup scripts that call the API with curl.
+    What to do: search the Kubernetes audit log for requests made with the token, and rotate it.
   condition: >
-    file_opened_to_read
+    file_opened_for_reading
     and fd.name glob '*/secrets/kubernetes.io/serviceaccount/*token'
-    and (proc.name in (offline_programs) or is_shell or proc.name in (file_transfer_tools))
-  output: Kubernetes service token read by a shell tool | file=%fd.name user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
+    and (proc.name in (non_network_programs) or is_shell or proc.name in (file_transfer_tools))
+  output: Kubernetes service account token read by a shell utility | file=%fd.name user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: WARNING
   tags: [container, k8s, filesystem, mitre_credential_access, T1552.001, T1528]
   examples:
@@ -249,18 +247,18 @@
       - {evt.type: openat, evt.is_open_read: true, fd.typechar: f, fd.name: /run/secrets/kubernetes.io/serviceaccount/token, proc.name: coredns, container.id: 0123456789ab}
       - {evt.type: openat, evt.is_open_read: true, fd.typechar: f, fd.name: /run/secrets/kubernetes.io/serviceaccount/ca.crt, proc.name: cat, container.id: 0123456789ab}
 
-- rule: Keyboard, screen or microphone read by unexpected program
+- rule: Keyboard, screen or microphone accessed by unexpected program
   desc: >
-    A script, a copying tool, a service account or a program outside the system directories opened the device of a keyboard,
-    of the screen or of a microphone. It can record what people type, see and say at this machine.
-    False positives: kiosks, and programs that remap keys.
-    What to do: end the process, find what it has written or sent, and change the passwords that were typed since it started.
+    A script, file utility, service account or program outside the system directories opened a keyboard, screen or
+    microphone device. It can record what people type, see or say at this machine.
+    False positives: kiosks and key remappers.
+    What to do: kill the process, find out what it wrote or sent, and change any passwords typed since it started.
   condition: >
-    file_opened_to_read
+    file_opened_for_reading
     and (fd.name startswith /dev/input/event or fd.name startswith /dev/vcs or fd.name startswith /dev/fb or fd.name glob '/dev/snd/pcmC*c')
-    and (is_shell or is_interpreter or proc.name in (offline_programs) or is_service_account or not run_from_system_directory)
+    and (is_shell or is_interpreter or proc.name in (non_network_programs) or is_service_account or not run_from_system_directory)
     and not is_container_runtime
-  output: Keyboard, screen or microphone read by unexpected program | device=%fd.name user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
+  output: Keyboard, screen or microphone accessed by unexpected program | device=%fd.name user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
   priority: NOTICE
   tags: [host, container, filesystem, mitre_credential_access, mitre_collection, T1056.001, T1113, T1123]
   examples:

@@ -1,16 +1,17 @@
 # Suspicious activity in containers, and container escapes.
 
-- rule: Shell with a terminal in a container
+- rule: Interactive shell in a container
   desc: >
-    A shell with a terminal was started in a container. In production this is either an operator or an attacker.
-    False positives: operators (docker exec, kubectl exec) and build containers. Add an exception for their images or
-    namespaces.
-    What to do: identify the user from the login user and the parent processes.
+    A shell was started in a container with a terminal attached. In production, this is either an operator or an
+    attacker.
+    False positives: operators using docker exec or kubectl exec, and build containers. Add an exception for their
+    images or namespaces.
+    What to do: use the login user and the parent processes to find out who opened the shell.
   condition: program_started and in_container and is_shell and proc.tty != 0
-  output: Shell with a terminal in a container | user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
+  output: Interactive shell in a container | user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: NOTICE
   tags: [container, process, mitre_execution, T1059.004, T1609]
-  twins: [Terminal shell in container]
+  overlaps: [Terminal shell in container]
   examples:
     fires:
       - {evt.type: execve, proc.name: bash, proc.tty: 34816, container.id: 0123456789ab}
@@ -18,12 +19,12 @@
       - {evt.type: execve, proc.name: bash, proc.tty: 0, container.id: 0123456789ab}
       - {evt.type: execve, proc.name: bash, proc.tty: 34816, container.id: host}
 
-# An entrypoint often replaces itself with the next program. Only the first one counts.
-- macro: first_program_of_container
+# An entrypoint often execs another program. Match only the first one.
+- macro: container_entrypoint_started
   condition: (program_started and in_container and proc.vpid = 1 and not proc.exec_count > 1)
 
-# Reported by the runtime, or derived from the capabilities of the container's first process, which only privileged
-# containers have.
+# Either reported by the runtime or inferred from the first process having capabilities that only privileged containers
+# get.
 - macro: is_privileged
   condition: >
     (container.privileged = true
@@ -31,16 +32,16 @@
 
 - rule: Privileged container started
   desc: >
-    A container was started with the capabilities of root on the host. It can load kernel modules, mount devices and
-    access the host. The rule does not depend on metadata from the container runtime: the capabilities of the first
-    process are sufficient.
+    A container was started with the same capabilities as root on the host. It can load kernel modules, mount devices
+    and access the host. The rule works without container runtime metadata, because it also checks the first process's
+    capabilities.
     False positives: storage, network and monitoring agents. Add an exception for their images.
-    What to do: find the manifest or the command that started the container, and the user who applied it.
-  condition: first_program_of_container and is_privileged and not is_container_runtime
+    What to do: find the manifest or command that started the container, and who applied it.
+  condition: container_entrypoint_started and is_privileged and not is_container_runtime
   output: Privileged container started | privileged=%container.privileged capabilities=%thread.cap_effective user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: NOTICE
   tags: [container, process, mitre_privilege_escalation, mitre_execution, T1610, T1611]
-  twins: [Launch Privileged Container, Launch Excessively Capable Container]
+  overlaps: [Launch Privileged Container, Launch Excessively Capable Container]
   examples:
     fires:
       - {evt.type: execve, proc.vpid: 1, proc.name: sleep, container.id: 0123456789ab, container.privileged: true}
@@ -50,22 +51,22 @@
       - {evt.type: execve, proc.vpid: 7, proc.name: sh, container.id: 0123456789ab, container.privileged: true}
       - {evt.type: execve, proc.vpid: 1, proc.name: systemd, container.id: host, thread.cap_effective: CAP_CHOWN CAP_SYS_MODULE CAP_SYS_RAWIO CAP_SYS_ADMIN}
 
-- rule: Container started with a sensitive host path
+- rule: Container started with a sensitive host mount
   desc: >
-    A container was started with access to the root directory, /etc, /root, kernel control files or a runtime socket of
-    the host. An attacker who controls the container controls the host.
-    False positives: node agents, including this one. Add an exception for their images.
-    What to do: check container.mounts in the alert, and whether a smaller or read-only mount is sufficient.
+    A container was started with access to the host's root directory, /etc, /root, /proc, kubelet directory or container
+    runtime socket. An attacker who controls the container controls the host.
+    False positives: node agents, including Tiercel's. Add an exception for their images.
+    What to do: review container.mounts in the alert, and check whether a narrower or read-only mount would be enough.
   condition: >
-    first_program_of_container
+    container_entrypoint_started
     and (container.mounts startswith '/:' or container.mounts contains ',/:' or container.mounts startswith '/etc:' or container.mounts contains ',/etc:'
          or container.mounts startswith '/root:' or container.mounts contains ',/root:' or container.mounts startswith '/proc:' or container.mounts contains ',/proc:'
          or container.mounts startswith '/var/lib/kubelet:' or container.mounts contains ',/var/lib/kubelet:' or container.mounts contains docker.sock or container.mounts contains containerd.sock
          or container.mounts contains crio.sock)
-  output: Container started with a sensitive host path | mounts=%container.mounts user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
+  output: Container started with a sensitive host mount | mounts=%container.mounts user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: NOTICE
   tags: [container, filesystem, mitre_privilege_escalation, T1610, T1611]
-  twins: [Launch Sensitive Mount Container]
+  overlaps: [Launch Sensitive Mount Container]
   examples:
     fires:
       - {evt.type: execve, proc.vpid: 1, proc.name: sh, container.id: 0123456789ab, container.mounts: '/srv:/srv::true:rprivate,/:/host::true:rslave'}
@@ -77,11 +78,11 @@
 
 - rule: File system mounted in a container
   desc: >
-    A process in a container mounted a file system after the container was started. This requires a capability that most
-    containers do not have. Attackers use it to access disks, cgroup files or /proc of the host.
-    False positives: storage drivers, image builders and systemd in containers.
-    What to do: check device and directory. A block device or a cgroup file system indicates an escape attempt. For
-    mounts with move_mount, which newer tools use, only the command line contains device and directory.
+    A process mounted a file system inside a running container, which requires a capability that most containers don't
+    have. Attackers do this to reach the host's disks, cgroup files or /proc.
+    False positives: storage drivers, image builders, and containers that run systemd.
+    What to do: check the device and the mount point. A block device or cgroup file system suggests an escape attempt.
+    Newer tools use move_mount, in which case the device and mount point appear only in the command line.
   condition: >
     evt.type in (mount, move_mount) and succeeded and in_container
     and not is_container_runtime
@@ -99,19 +100,21 @@
       - {evt.type: mount, evt.failed: true, evt.arg.dev: /dev/vda1, evt.arg.dir: /mnt, evt.arg.type: ext4, proc.name: mount, container.id: 0123456789ab}
       - {evt.type: mount, evt.arg.dev: /dev/vdb1, evt.arg.dir: /mnt, evt.arg.type: ext4, proc.name: mount, container.id: host}
 
-- rule: Sensitive path mounted or covered by a mount
+- rule: Sensitive path exposed or masked by a mount
   desc: >
-    A mount made a file of the account database, the sudo policy, the dynamic loader or the agent available at another
-    path, replaced it with another file, or hid a process in /proc. Programs that rely on the path are deceived.
+    A mount exposed a sensitive file at another path, masked it with a different file, or hid a process in /proc. This
+    deceives programs that rely on the path. Sensitive files include the account database, the sudo policy, the dynamic
+    loader's configuration and the agent's own files.
     False positives: chroot builders and rescue systems.
-    What to do: list the mounts in the mount namespace of the process, unmount it and check the original file.
+    What to do: list the mounts in the process's mount namespace, remove the suspicious one, and inspect the original
+    file.
   condition: >
     evt.type in (mount, open_tree, move_mount) and succeeded
     and (evt.arg.dir glob '/proc/[0-9]*' or evt.arg.dev in (secret_files) or evt.arg.dir in (secret_files) or evt.arg.dev in (account_files) or evt.arg.dir in (account_files)
          or evt.arg.dir in (/etc/ld.so.preload, /etc/ld.so.cache, /etc/pam.d) or evt.arg.dir pmatch (/etc/tiercel, /var/lib/tiercel))
     and not is_container_runtime
     and not (proc.name in (systemd, snap-confine, bwrap) and is_genuine) and not is_service_launcher
-  output: Sensitive path mounted or covered by a mount | device=%evt.arg.dev directory=%evt.arg.dir type=%evt.arg.type flags=%evt.arg.flags user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
+  output: Sensitive path exposed or masked by a mount | device=%evt.arg.dev directory=%evt.arg.dir type=%evt.arg.type flags=%evt.arg.flags user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: ERROR
   tags: [host, container, filesystem, mitre_defense_evasion, mitre_credential_access, T1564, T1003.008]
   examples:
@@ -122,22 +125,22 @@
       - {evt.type: mount, evt.arg.dev: /srv/a, evt.arg.dir: /srv/b, evt.arg.flags: BIND, proc.name: mount}
       - {evt.type: mount, evt.arg.dev: /var/lib/docker/containers/1/hosts, evt.arg.dir: /etc/passwd, proc.name: runc}
 
-- rule: Disk or memory of the host opened in a container
+- rule: Host disk or memory opened in a container
   desc: >
-    A process in a container opened a disk, a partition or the physical memory of the host. It can read and change all
-    files of the host without permission checks.
+    A process in a container opened a host disk, a partition or physical memory. This lets it bypass permission checks
+    to read or modify any file on the host.
     False positives: storage and monitoring agents in privileged containers.
-    What to do: stop the container. Treat the data of the host as disclosed, and as modified if the device was opened
-    for writing.
+    What to do: stop the container. Assume that the host's data was exposed and, if the device was opened for writing,
+    tampered with.
   condition: >
     evt.type in (open, openat, openat2) and succeeded and in_container
     and (fd.name glob '/dev/sd[a-z]*' or fd.name glob '/dev/vd[a-z]*' or fd.name glob '/dev/xvd[a-z]*' or fd.name glob '/dev/nvme[0-9]*' or fd.name glob '/dev/dm-*'
          or fd.name in (/dev/mem, /dev/kmem, /dev/port, /proc/kcore))
     and not is_container_runtime
-  output: Disk or memory of the host opened in a container | device=%fd.name flags=%evt.arg.flags user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
+  output: Host disk or memory opened in a container | device=%fd.name flags=%evt.arg.flags user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: ERROR
   tags: [container, filesystem, mitre_privilege_escalation, T1611, T1006]
-  twins: [Privileged Container Device Access]
+  overlaps: [Privileged Container Device Access]
   examples:
     fires:
       - {evt.type: openat, evt.is_open_read: true, fd.typechar: f, fd.name: /dev/nvme0n1p1, proc.name: debugfs, container.id: 0123456789ab}
@@ -147,11 +150,11 @@
 
 - rule: File opened by handle in a container
   desc: >
-    A process in a container opened a file by its handle instead of its path. Mounts and the root directory do not
-    restrict this, so the process can access files of the host.
-    False positives: NFS servers and programs that monitor whole file systems.
-    What to do: check the path in the alert, which is the actual location of the file. Remove CAP_DAC_READ_SEARCH from
-    the container.
+    A process in a container opened a file by handle instead of by path. Handles aren't confined by the container's
+    mounts or root directory, so the process can reach host files.
+    False positives: NFS servers, and programs that monitor entire file systems.
+    What to do: check the path in the alert, which is the file's real location. Drop CAP_DAC_READ_SEARCH from the
+    container.
   condition: evt.type = open_by_handle_at and succeeded and in_container and not is_container_runtime
   output: File opened by handle in a container | file=%fd.name capabilities=%thread.cap_effective user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: ERROR
@@ -165,15 +168,15 @@
 
 - rule: Container runtime socket used by unexpected program
   desc: >
-    A process connected to the control socket of Docker, containerd, CRI-O or Podman. With access to the socket it can
-    start a privileged container, which is equivalent to root access to the host. In containers the rule applies to all
-    programs, on the host to shells, interpreters and file transfer tools.
+    A process connected to the Docker, containerd, CRI-O or Podman control socket. This lets it start a privileged
+    container, which amounts to root access on the host. In containers, the rule covers all programs. On the host, it
+    covers shells, interpreters, file transfer and relay tools, and programs in temporary directories.
     False positives: monitoring agents and CI runners.
-    What to do: check which containers were created at that time.
+    What to do: check which containers were created around the time of the alert.
   condition: >
     evt.type = connect and succeeded and fd.typechar = 'u'
     and (fd.name contains docker.sock or fd.name contains containerd.sock or fd.name contains crio.sock or fd.name contains podman.sock)
-    and (in_container or is_shell or is_interpreter or proc.name in (file_transfer_tools) or proc.name in (relay_tools) or proc.exepath pmatch (scratch_directories))
+    and (in_container or is_shell or is_interpreter or proc.name in (file_transfer_tools) or proc.name in (relay_tools) or proc.exepath pmatch (temp_directories))
     and not is_container_runtime
   output: Container runtime socket used by unexpected program | socket=%fd.name user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: WARNING
@@ -188,18 +191,18 @@
 
 - rule: Kernel helper file written from a container
   desc: >
-    A process in a container opened release_agent, core_pattern or a similar file for writing. These files contain the
-    path of a program that the kernel runs as root on the host. This is a common container escape.
-    False positives: containers that configure the node and set core_pattern.
-    What to do: isolate the node, check the content of the file on the host and assume that the program has been run.
+    A process in a container opened release_agent, core_pattern or a similar file for writing. These files name a
+    program that the kernel runs as root on the host, so this is a common way to escape a container.
+    False positives: node setup containers that set core_pattern.
+    What to do: isolate the node, read the file on the host, and assume that the program it names has already run.
   condition: >
-    file_opened_to_write and in_container
+    file_opened_for_writing and in_container
     and (fd.name in (kernel_helper_files) or fd.name endswith /release_agent)
     and not is_container_runtime
   output: Kernel helper file written from a container | file=%fd.name capabilities=%thread.cap_effective user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: CRITICAL
   tags: [container, filesystem, mitre_privilege_escalation, T1611]
-  twins: [Detect release_agent File Container Escapes]
+  overlaps: [Detect release_agent File Container Escapes]
   examples:
     fires:
       - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, fd.name: /tmp/cg/release_agent, proc.name: sh, container.id: 0123456789ab}
@@ -210,16 +213,16 @@
 
 - rule: Packet socket opened in a container
   desc: >
-    A packet socket can read and forge all packets in its network namespace. In a container it is used to sniff
-    credentials and to impersonate other addresses. The required capability has also been used in several kernel
-    exploits.
+    A process in a container opened a packet socket, which can capture and forge any packet in its network namespace.
+    Attackers use these sockets to sniff credentials and spoof addresses. Several kernel exploits have relied on the
+    same capability.
     False positives: DHCP clients, network plugins and packet capture tools.
     What to do: check whether the pod needs CAP_NET_RAW.
   condition: evt.type = socket and succeeded and in_container and evt.arg.domain contains AF_PACKET
   output: Packet socket opened in a container | domain=%evt.arg.domain type=%evt.arg.type protocol=%evt.arg.proto user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: NOTICE
   tags: [container, network, mitre_credential_access, mitre_discovery, T1040, T1557]
-  twins: [Packet socket created in container]
+  overlaps: [Packet socket created in container]
   examples:
     fires:
       - {evt.type: socket, evt.arg.domain: AF_PACKET, proc.name: tcpdump, container.id: 0123456789ab}
@@ -227,18 +230,17 @@
       - {evt.type: socket, evt.arg.domain: AF_INET, proc.name: curl, container.id: 0123456789ab}
       - {evt.type: socket, evt.arg.domain: AF_PACKET, proc.name: dhclient, container.id: host}
 
-- rule: Program started that is not in the image
+- rule: New executable run in a container
   desc: >
-    The executable was added after the container had been started: it is in the writable layer and not in the image.
-    This is typical of downloaded tools and malware.
-    False positives: containers that install packages or compile programs when they start. Add an exception for their
-    images.
-    What to do: copy the file before the container is removed.
+    A container ran an executable from its writable layer instead of its image, which means that the file was added
+    after the container started. This is typical of downloaded tools and malware.
+    False positives: containers that install packages or compile code at startup. Add an exception for their images.
+    What to do: save a copy of the file before the container is removed.
   condition: program_started and in_container and proc.is_exe_upper_layer = true and not run_by_package_manager and not run_by_image_builder
-  output: Program started that is not in the image | user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
+  output: New executable run in a container | user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: ERROR
   tags: [container, process, mitre_execution, mitre_persistence, T1105, T1204]
-  twins: [Drop and execute new binary in container]
+  overlaps: [Drop and execute new binary in container]
   examples:
     fires:
       - {evt.type: execve, proc.name: x, proc.exepath: /tmp/x, proc.is_exe_upper_layer: true, container.id: 0123456789ab}
@@ -248,15 +250,15 @@
 
 - rule: Package manager run in a container
   desc: >
-    Software was installed or updated in a running container. Containers should be rebuilt instead. Attackers install
-    compilers and network tools that are missing in the image.
+    A package manager was started in a running container. Software is normally installed or updated by rebuilding the
+    image. Attackers install compilers and network tools that the image lacks.
     False positives: build containers.
-    What to do: check which package was installed and which programs were started from it.
+    What to do: check which packages were installed and which of their programs were run.
   condition: program_started and in_container and proc.name in (package_managers) and not proc.pname in (package_managers) and not run_by_image_builder
   output: Package manager run in a container | user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: NOTICE
   tags: [container, process, mitre_execution, mitre_persistence, T1105]
-  twins: [Launch Package Management Process in Container]
+  overlaps: [Launch Package Management Process in Container]
   examples:
     fires:
       - {evt.type: execve, proc.name: apk, proc.cmdline: apk add gcc, proc.pname: sh, container.id: 0123456789ab}
@@ -266,10 +268,10 @@
 
 - rule: Payload decoded in a container
   desc: >
-    Text was decoded with base64, xxd or openssl in a container. Attackers encode commands in web requests and
-    environment variables to avoid quoting problems and filters.
-    False positives: start scripts that decode certificates from environment variables.
-    What to do: check the command line of the parent. The decoded program is usually its next child process.
+    Data was decoded with base64, xxd or openssl in a container. Attackers encode commands in web requests and
+    environment variables to evade filters and avoid quoting problems.
+    False positives: startup scripts that decode certificates from environment variables.
+    What to do: review the parent's command line. The decoded payload usually runs as the parent's next child process.
   condition: >
     program_started and in_container
     and ((proc.name in (base64, base32, basenc) and (proc.args startswith -d or proc.args contains ' -d' or proc.args startswith -D or proc.args contains --decode or proc.args startswith -i))
@@ -279,7 +281,7 @@
   output: Payload decoded in a container | user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: NOTICE
   tags: [container, process, mitre_defense_evasion, T1140]
-  twins: [Decoding Payload in Container]
+  overlaps: [Decoding Payload in Container]
   examples:
     fires:
       - {evt.type: execve, proc.name: base64, proc.args: -d, container.id: 0123456789ab}
@@ -293,11 +295,11 @@
 
 - rule: Namespace entered by unexpected program
   desc: >
-    A process joined the namespace of another process (setns). Attackers do this as the last step of a container escape,
-    or to enter a container from the host.
+    A process called setns to join another process's namespace. Attackers do this to complete a container escape, or to
+    enter a container from the host.
     False positives: network plugins. Add them to namespace_programs, or add an exception. nsenter is reported only in
     containers, because administrators use it on the host.
-    What to do: check which namespace was joined and which programs were started in it.
+    What to do: check which namespace was joined and what was run in it.
   condition: >
     evt.type = setns
     and not is_container_runtime
@@ -308,7 +310,7 @@
   output: Namespace entered by unexpected program | type=%evt.arg.nstype result=%evt.res user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: NOTICE
   tags: [host, container, process, mitre_privilege_escalation, T1611]
-  twins: [Change thread namespace]
+  overlaps: [Change thread namespace]
   examples:
     fires:
       - {evt.type: setns, proc.name: nsenter, proc.exepath: /usr/bin/nsenter, container.id: 0123456789ab}
@@ -320,12 +322,11 @@
 
 - rule: User namespace created by unexpected program
   desc: >
-    In a new user namespace a process has all capabilities, which gives it access to a large part of the kernel's attack
-    surface. Most recent exploits for local privilege escalation begin with this step.
+    A process created a user namespace. It has every capability there, which exposes much of the kernel's attack
+    surface. Most recent local privilege escalation exploits start this way.
     False positives: browsers, sandboxes and rootless container tools. Add them to namespace_programs, or add an
     exception.
-    What to do: if the process is a shell or a program in a temporary directory, check whether it has child processes
-    that run as root.
+    What to do: if the process is a shell or runs from a temporary directory, look for child processes running as root.
   condition: >
     evt.type = unshare and succeeded and evt.arg.flags contains CLONE_NEWUSER
     and not is_container_runtime and not is_service_launcher
@@ -333,7 +334,7 @@
   output: User namespace created by unexpected program | flags=%evt.arg.flags user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: NOTICE
   tags: [host, container, process, mitre_privilege_escalation, T1068, T1611]
-  twins: [Change namespace privileges via unshare]
+  overlaps: [Change namespace privileges via unshare]
   examples:
     fires:
       - {evt.type: unshare, evt.arg.flags: CLONE_NEWUSER|CLONE_NEWNS, proc.name: unshare, proc.exepath: /usr/bin/unshare, container.id: 0123456789ab}

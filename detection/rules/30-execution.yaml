@@ -1,20 +1,20 @@
-# Unexpected program starts, and code that is not stored in files.
+# Execution: unexpected programs and fileless code.
 
-- rule: Command run by a web server
+- rule: Suspicious command run by a web server
   desc: >
-    A web server, or a script or CGI program that it has started, ran a command that shows who and where it is, or a
-    relay tool. That is what attackers try first after a command injection.
-    False positives: status pages that are scripts.
-    What to do: find the request in the access log, check which commands have followed, and search for new files in the
-    web root.
+    A web server, or one of its scripts or CGI programs, ran a reconnaissance command such as whoami or a relay tool
+    such as netcat. This is usually an attacker's first move after a command injection.
+    False positives: scripted status pages.
+    What to do: find the request in the access log, review the commands that followed, and look for new files in the web
+    root.
   condition: >
-    program_started and is_below_web_server
+    program_started and has_web_server_ancestor
     and (proc.name in (id, whoami, groups, w, last, ifconfig, netstat, relay_tools, network_reconnaissance_tools) or proc.cmdline = 'cat /etc/passwd')
     and not (proc.name = id and proc.args startswith -) and not (proc.name in (nc, ncat, netcat) and proc.args regex '(.* )?-[a-y]*z.*')
-  output: Command run by a web server | parent_command=%proc.pcmdline user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
+  output: Suspicious command run by a web server | parent_command=%proc.pcmdline user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
   priority: CRITICAL
   tags: [host, container, process, mitre_initial_access, mitre_execution, T1190, T1505.003]
-  twins: [Web Server Spawned Suspicious Child Process]
+  overlaps: [Web Server Spawned Suspicious Child Process]
   examples:
     fires:
       - {evt.type: execve, proc.name: id, proc.pname: lookup, proc.aname: apache2}
@@ -24,25 +24,25 @@
       - {evt.type: execve, proc.name: getent, proc.aname: apache2}
       - {evt.type: execve, proc.name: id, proc.aname: sshd}
 
-# The function mail() of PHP starts this command. A sender may follow, but no other option or command.
-- macro: is_mail_command_of_php
+# PHP's mail() function runs this command. A sender address may follow, but no other option or command.
+- macro: is_php_mail_command
   condition: (proc.cmdline regex 'sh -c (-- )?/usr/sbin/sendmail -t -i( -f ?[-+.@A-Za-z0-9_]+)? ?')
 
 - rule: Shell started by a web server
   desc: >
-    A web server, or a script or CGI program that it has started, ran a shell or a transfer tool. This is a typical sign
-    of a web shell or a command injection.
-    False positives: CGI scripts, log pipes and PHP applications that call system(). Add an exception for their command
-    lines.
-    What to do: check the command line, find the request in the access log and search for new files in the web root.
+    A web server, or one of its scripts or CGI programs, ran a shell or download tool. This is a typical sign of a web
+    shell or command injection.
+    False positives: CGI scripts, piped logs, and PHP applications that call system(). Add an exception for their
+    command lines.
+    What to do: review the command line, find the request in the access log, and look for new files in the web root.
   condition: >
     program_started and (is_shell or proc.name = busybox or proc.name in (download_tools))
-    and (run_by_web_server or (is_below_web_server and not (proc.script pmatch (system_program_directories, /etc) and not proc.script contains anyof (/htdocs/, /html/, /www/))))
-    and not is_mail_command_of_php
+    and (run_by_web_server or (has_web_server_ancestor and not (proc.script pmatch (system_program_directories, /etc) and not proc.script contains anyof (/htdocs/, /html/, /www/))))
+    and not is_php_mail_command
   output: Shell started by a web server | parent_command=%proc.pcmdline user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: WARNING
   tags: [host, container, process, mitre_initial_access, mitre_execution, mitre_persistence, T1190, T1505.003, T1059.004]
-  twins: [Run shell untrusted, Web Server Spawned Shell]
+  overlaps: [Run shell untrusted, Web Server Spawned Shell]
   examples:
     fires:
       - {evt.type: execve, proc.name: sh, proc.pname: nginx, proc.cmdline: sh -c id}
@@ -55,9 +55,9 @@
       - {evt.type: execve, proc.name: sh, proc.pname: sshd}
       - {evt.type: execve, evt.failed: true, proc.name: sh, proc.pname: nginx}
 
-# The archive and restore commands of PostgreSQL. COPY with PROGRAM can imitate them, so they must be unable to run anything else:
-# each is an installed script or a known tool with the name of a WAL file, without pipes, substitutions and most options.
-# /controller/manager is the tool of CloudNativePG.
+# PostgreSQL's archive and restore commands. COPY with PROGRAM can imitate them, so the patterns must not allow running
+# anything else. Each command must be an installed script or known tool that is given a WAL file name. Pipes,
+# substitutions and most options are rejected. /controller/manager belongs to CloudNativePG.
 - macro: is_wal_command
   condition: >
     (proc.pname in (postgres, postmaster) and not proc.stdin.type = pipe
@@ -69,20 +69,20 @@
 
 - rule: Program started by a database server
   desc: >
-    A database server started a shell, an interpreter or another tool. Attackers use COPY TO PROGRAM,
-    user-defined functions or modules to execute commands after an SQL injection.
-    False positives: unusual archive and backup commands of PostgreSQL. Add an exception for their command lines.
-    What to do: check the command line, find the statement in the query log and check which account was used.
+    A database server started a shell, interpreter or other command-line tool. Attackers turn SQL injection into command
+    execution with COPY TO PROGRAM, user-defined functions or modules.
+    False positives: unusual PostgreSQL archive and backup commands. Add an exception for their command lines.
+    What to do: review the command line, find the statement in the query log, and check which account ran it.
   condition: >
     program_started and run_by_database_server
     and (is_shell or is_interpreter or proc.name in (file_transfer_tools) or proc.name in (relay_tools)
-         or proc.name in (discovery_commands, offline_programs) or proc.exepath pmatch (scratch_directories))
+         or proc.name in (discovery_commands, non_network_programs) or proc.exepath pmatch (temp_directories))
     and not is_wal_command
     and not (proc.cmdline in ('sh -c locale -a', 'sh -c -- locale -a') and run_from_system_directory)
   output: Program started by a database server | parent_command=%proc.pcmdline user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: ERROR
   tags: [host, container, process, mitre_execution, mitre_initial_access, T1190, T1059]
-  twins: [DB program spawned process, Run shell untrusted]
+  overlaps: [DB program spawned process, Run shell untrusted]
   examples:
     fires:
       - {evt.type: execve, proc.name: sh, proc.pname: postgres, proc.cmdline: sh -c id}
@@ -97,35 +97,36 @@
       - {evt.type: execve, proc.name: postgres, proc.pname: postgres}
       - {evt.type: execve, proc.name: sh, proc.pname: cron}
 
-# inetd and its like pass each connection to a new process, as its input and output. For systemd, that process is an
-# instance of a unit, such as a monitoring script with the tools that it runs.
-- macro: is_started_by_socket
+# inetd-style servers hand each connection to a new process as its stdin and stdout. Under systemd, that process is an
+# instance of a template unit, such as a monitoring script and the tools that it runs.
+- macro: is_socket_activated
   condition: >
     ((proc.name in (inetd, xinetd, tcpserver) and is_genuine) or proc.aexepath in (/usr/sbin/inetd, /usr/sbin/xinetd, /usr/bin/tcpserver)
-     or (origin.kind = service and origin.name contains @ and (proc.script pmatch (system_program_directories) or proc.name in (discovery_commands, offline_programs))))
+     or (origin.kind = service and origin.name contains @ and (proc.script pmatch (system_program_directories) or proc.name in (discovery_commands, non_network_programs))))
 
-# The node of Munin answers each poll from a fork whose input and output are the connection.
+# munin-node answers each poll from a forked child that has the connection as its stdin and stdout.
 - macro: is_munin_node
   condition: (origin.kind = service and origin.name = munin-node.service and user.uid = 0 and proc.program = /usr/sbin/munin-node)
 
 - rule: Standard streams redirected to a network connection
   desc: >
-    Both the input and the output of a shell, an interpreter or a relay tool were replaced with a connection. This is
-    how reverse shells work. A script that only checks a port redirects one of them.
-    False positives: services started by inetd, and remote copy tools.
-    What to do: assume that an attacker is connected. Note the remote address, terminate the process tree and isolate
-    the node.
+    A shell, interpreter, relay tool, containerized process or program in a temporary directory redirected both stdin
+    and stdout to a network connection. This is how reverse shells work. A script that just probes a port redirects only
+    one of the two.
+    False positives: inetd services and remote copy tools.
+    What to do: assume that an attacker is connected. Note the remote address, kill the process tree, and isolate the
+    node.
   condition: >
     evt.type in (dup, dup2, dup3, fcntl) and (evt.type != fcntl or evt.arg.cmd contains F_DUPFD) and evt.rawres in (0, 1) and fd.typechar in ('4', '6')
     and proc.stdin.type in (ipv4, ipv6) and proc.stdout.type in (ipv4, ipv6)
-    and (is_shell or is_interpreter or proc.name in (relay_tools) or proc.exepath pmatch (scratch_directories) or in_container)
+    and (is_shell or is_interpreter or proc.name in (relay_tools) or proc.exepath pmatch (temp_directories) or in_container)
     and not (proc.name in (sshd, sshd-session, in.telnetd, rsync, git-daemon) and is_genuine)
-    and not is_started_by_socket
+    and not is_socket_activated
     and not is_munin_node
   output: Standard streams redirected to a network connection | stream=%evt.rawres connection=%fd.name user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
   priority: CRITICAL
   tags: [host, container, network, process, mitre_execution, mitre_command_and_control, T1059.004, T1095]
-  twins: [Redirect STDOUT/STDIN to Network Connection in Container]
+  overlaps: [Redirect STDOUT/STDIN to Network Connection in Container]
   examples:
     fires:
       - {evt.type: dup2, evt.rawres: 1, fd.typechar: '4', proc.stdin.type: ipv4, proc.stdout.type: ipv4, proc.name: bash}
@@ -133,18 +134,18 @@
       - {evt.type: dup2, evt.rawres: 1, fd.typechar: '4', proc.stdin.type: file, proc.stdout.type: ipv4, proc.name: bash}
       - {evt.type: dup2, evt.rawres: 7, fd.typechar: '4', proc.stdin.type: ipv4, proc.stdout.type: ipv4, proc.name: bash}
 
-- rule: Shell started on a network connection
+- rule: Shell attached to a network connection
   desc: >
-    A shell or an interpreter was started that reads its commands from a connection, or writes their results to one.
-    This finds a reverse shell or a bind shell however it got its socket.
-    False positives: shells that a server offers on purpose.
-    What to do: assume that an attacker is connected. Note the remote address, terminate the process tree and isolate
-    the node.
+    A shell or interpreter was started with a network connection as its stdin or stdout. This detects reverse shells and
+    bind shells no matter how they got the socket.
+    False positives: servers that intentionally provide a shell.
+    What to do: assume that an attacker is connected. Note the remote address, kill the process tree, and isolate the
+    node.
   condition: >
     program_started and (proc.stdin.type in (ipv4, ipv6) or proc.stdout.type in (ipv4, ipv6))
-    and (runs_its_input or proc.exepath pmatch (scratch_directories)
-         or ((((is_shell or runs_code_of_its_arguments) and proc.stdin.type in (ipv4, ipv6)) or proc.name in (discovery_commands)) and not is_started_by_socket))
-  output: Shell started on a network connection | input=%proc.stdin.name output=%proc.stdout.name user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
+    and (runs_code_from_stdin or proc.exepath pmatch (temp_directories)
+         or ((((is_shell or runs_inline_code) and proc.stdin.type in (ipv4, ipv6)) or proc.name in (discovery_commands)) and not is_socket_activated))
+  output: Shell attached to a network connection | input=%proc.stdin.name output=%proc.stdout.name user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
   priority: CRITICAL
   tags: [host, container, network, process, mitre_execution, mitre_command_and_control, T1059.004, T1095]
   examples:
@@ -158,10 +159,10 @@
 
 - rule: Interactive shell without a terminal
   desc: >
-    A shell reads its commands from a pipe or a local socket, and was started with -i, by a relay tool, or from outside
-    in a container. Another process passes the commands of a remote user to it.
-    False positives: editors with a built-in shell, and scripts that are piped into "kubectl exec -i".
-    What to do: find the process at the other end of the pipe, and its connections.
+    A shell is reading commands from a pipe or Unix socket, and was started with -i, by a relay tool, or from outside
+    its container. This suggests that another process is feeding it a remote user's commands.
+    False positives: editors with a built-in shell, and scripts piped into "kubectl exec -i".
+    What to do: find the process at the other end of the pipe, and check its network connections.
   condition: >
     program_started and is_shell and proc.stdin.type in (pipe, unix)
     and (proc.args regex '([a-z]*sh )?(--?[a-z]+ )*-[lps]*i[lps]*( -[lps]+)*'
@@ -179,12 +180,12 @@
       - {evt.type: execve, proc.name: sh, proc.args: -c sed -i s/a/b/ x, proc.stdin.type: pipe}
       - {evt.type: execve, proc.name: sh, proc.args: '', proc.stdin.type: pipe, proc.pname: configure, container.id: host}
 
-- rule: Relay tool started with a program to execute
+- rule: Command execution via a network relay tool
   desc: >
-    Netcat, ncat or socat was started with an option that connects a program to the network, or with a named pipe as
-    its input or output. This is mostly used for remote shells.
+    A relay tool such as netcat, ncat or socat was started with an option that attaches a program to a network
+    connection, or with a named pipe as its stdin or stdout. This usually sets up a remote shell.
     False positives: test environments. Add an exception for their command lines.
-    What to do: check the address and the program on the command line, and look for the other end of the connection.
+    What to do: check the address and program in the command line, and identify the other end of the connection.
   condition: >
     program_started
     and ((proc.name in (nc, ncat, netcat, nc.openbsd, nc.traditional)
@@ -192,10 +193,10 @@
                or proc.args contains '--exec' or proc.args contains '--sh-exec' or proc.args contains '--lua-exec'))
          or (proc.name = socat and (proc.args contains EXEC or proc.args contains SYSTEM or proc.args contains exec: or proc.args contains system:))
          or (proc.name in (relay_tools, openssl) and ((proc.stdin.type = pipe and proc.stdin.name startswith /) or (proc.stdout.type = pipe and proc.stdout.name startswith /))))
-  output: Relay tool started with a program to execute | user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
+  output: Command execution via a network relay tool | user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: CRITICAL
   tags: [host, container, network, process, mitre_execution, mitre_command_and_control, T1059, T1095]
-  twins: [Netcat Remote Code Execution in Container, Netcat/Socat Remote Code Execution on Host]
+  overlaps: [Netcat Remote Code Execution in Container, Netcat/Socat Remote Code Execution on Host]
   examples:
     fires:
       - {evt.type: execve, proc.name: ncat, proc.args: -l 127.0.0.1 18773 -e /bin/true}
@@ -206,9 +207,10 @@
       - {evt.type: execve, proc.name: nc, proc.args: -zv db-1 5432}
       - {evt.type: execve, proc.name: sh, proc.args: -c true -e}
 
-# runc 1.1 starts a copy of itself from memory. Any program can give its copy that name, so the parent must be an installed runc.
-# The directories of Kubernetes distributions count only for root, because a container can have a writable volume at any of them.
-- macro: is_copy_of_runc
+# runc 1.1 executes an in-memory copy of itself. Any program can use the same memfd name, so the parent must be an
+# installed runc. Kubernetes distribution directories are trusted only for root, because a container can mount a
+# writable volume at any of those paths.
+- macro: is_runc_clone
   condition: >
     (proc.exepath startswith 'memfd:runc_cloned:' and basename(proc.pexepath) = runc
      and (proc.pexepath pmatch (system_program_directories)
@@ -216,18 +218,18 @@
 
 - rule: Program run from anonymous memory
   desc: >
-    The executable or script was created with memfd_create and has never been stored in a file system, or the dynamic loader was
-    started with a descriptor as its program. Malware uses these methods to avoid file scanners.
-    False positives: sandboxes and some just-in-time launchers. runc is not reported, although it uses the same method.
-    What to do: copy /proc/PID/exe before the process exits, because there is no other copy.
+    A program or script was run from a memfd_create file that never touched the file system, or the dynamic loader was
+    used to run a file descriptor. Malware uses fileless execution to evade file scanners.
+    False positives: sandboxes and some just-in-time launchers. runc uses the same technique but isn't reported.
+    What to do: save /proc/PID/exe before the process exits, because it's the only copy.
   condition: >
     program_started
     and (proc.is_exe_from_memfd = true or proc.script contains 'memfd:' or (proc.exepath glob '*/ld-*.so*' and (proc.args contains /fd/ or proc.args contains /dev/std or proc.cwd endswith /fd/)))
-    and not is_copy_of_runc
+    and not is_runc_clone
   output: Program run from anonymous memory | user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: CRITICAL
   tags: [host, container, process, mitre_defense_evasion, T1620]
-  twins: [Fileless execution via memfd_create]
+  overlaps: [Fileless execution via memfd_create]
   examples:
     fires:
       - {evt.type: execve, proc.name: kworker, proc.exepath: 'memfd:kworker', proc.is_exe_from_memfd: true}
@@ -241,16 +243,17 @@
       - {evt.type: execve, proc.exepath: 'memfd:runc_cloned:/proc/self/exe', proc.is_exe_from_memfd: true, proc.pexepath: /var/lib/k0s/bin/runc, user.uid: 0}
       - {evt.type: execve, proc.name: cat, proc.exepath: /usr/bin/cat, proc.is_exe_from_memfd: false}
 
-- rule: Program run from a file without a name
+- rule: Program run from an unlinked file
   desc: >
-    The executable was created with O_TMPFILE, or deleted before it was started. File scanners cannot find it.
+    A program was run from a file that had already been deleted or was created with O_TMPFILE, so file scanners can't
+    find it.
     False positives: programs outside the system directories that restart themselves after an update.
-    What to do: copy /proc/PID/exe before the process exits, because there is no other copy.
+    What to do: save /proc/PID/exe before the process exits, because it's the only copy.
   condition: >
     program_started and proc.is_exe_deleted = true and not proc.is_exe_from_memfd = true
     and (proc.exepath contains '/#' or not run_from_system_directory)
     and not proc.pname in (container_runtimes)
-  output: Program run from a file without a name | user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
+  output: Program run from an unlinked file | user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: ERROR
   tags: [host, container, process, mitre_defense_evasion, T1620, T1070.004]
   examples:
@@ -263,10 +266,10 @@
 
 - rule: Program run from shared memory
   desc: >
-    A program or script was started from /dev/shm or /dev/mqueue. All accounts can write to these directories, and their
-    content is lost after a reboot. Software is not installed there.
-    False positives: some database and test tools.
-    What to do: copy the file, check the other files in the directory and find out which process created it.
+    A program or script was run from /dev/shm or /dev/mqueue. These directories are world-writable and are cleared on
+    reboot, so legitimate software isn't installed there.
+    False positives: some database and testing tools.
+    What to do: save a copy of the file, find out which process created it, and inspect the rest of the directory.
   condition: >
     program_started
     and (proc.exepath pmatch (/dev/shm, /dev/mqueue) or proc.script pmatch (/dev/shm, /dev/mqueue)
@@ -276,7 +279,7 @@
   output: Program run from shared memory | script=%proc.script user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: WARNING
   tags: [host, container, process, mitre_execution, mitre_defense_evasion, T1059.004, T1036.005]
-  twins: [Execution from /dev/shm]
+  overlaps: [Execution from /dev/shm]
   examples:
     fires:
       - {evt.type: execve, proc.name: x, proc.exepath: /dev/shm/x, proc.args: ''}
@@ -289,25 +292,26 @@
       - {evt.type: execve, proc.name: ls, proc.exepath: /usr/bin/ls, proc.args: -l /dev/shm/}
       - {evt.type: execve, proc.name: x, proc.exepath: /usr/bin/x, proc.args: ''}
 
-# With `become_user`, Ansible runs its modules from /var/tmp. An exploited service has no login as its origin.
-- macro: is_module_of_ansible
+# With `become_user`, Ansible runs its modules from /var/tmp. An exploited service can't match, because its origin isn't
+# a login.
+- macro: is_ansible_module
   condition: (origin.kind = login and proc.aexepath = /usr/bin/sudo and proc.args contains /AnsiballZ_)
 
-- rule: Program run from a scratch directory by a service account
+- rule: Program run from a temporary directory by a service account
   desc: >
-    The account of a service started a program from /tmp, /var/tmp or another directory that it can write to. Attackers
-    do this after they have exploited the service. The accounts of build servers are left out, because each of their
-    jobs does so.
-    False positives: installers and test runners of the service.
-    What to do: copy the file and check its parent process, which is probably the exploited program.
+    A service account ran a program from /tmp, /var/tmp or another temporary directory. Attackers do this after
+    exploiting a service. Build server accounts are excluded, because they do it in every job.
+    False positives: the service's own installers and test runners.
+    What to do: save a copy of the file and investigate the parent process, which is probably the one that was
+    exploited.
   condition: >
     program_started and is_service_account and not user.name in (jenkins, gitlab-runner)
-    and (proc.exepath pmatch (scratch_directories) or proc.script pmatch (scratch_directories)
+    and (proc.exepath pmatch (temp_directories) or proc.script pmatch (temp_directories)
          or (proc.script exists and proc.args startswith /tmp/)
          or (is_shell and proc.args regex '(.*(-[a-z]*c |[;&|(]) *)([.]|source) +"?(/var)?/tmp/.*'))
-    and not is_module_of_ansible
-    and not run_by_administration
-  output: Program run from a scratch directory by a service account | script=%proc.script user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
+    and not is_ansible_module
+    and not run_by_trusted_automation
+  output: Program run from a temporary directory by a service account | script=%proc.script user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: ERROR
   tags: [host, container, process, mitre_execution, T1059, T1105]
   examples:
@@ -321,10 +325,10 @@
 
 - rule: Cryptocurrency miner started
   desc: >
-    A program was started with the name or with typical arguments of a cryptocurrency miner: a stratum address, a wallet
-    or a mining algorithm. Mining is the most common purpose of attacks on clusters.
-    False positives: your own miners.
-    What to do: terminate the process and find out how it was installed. Often there are several.
+    A program has the name of a known cryptocurrency miner, or was started with typical mining arguments such as a
+    Stratum URL, a pool or a mining algorithm. Mining is the most common motive for attacks on clusters.
+    False positives: miners that you run yourself.
+    What to do: kill the process and find out how it was installed. There is often more than one miner.
   condition: >
     program_started
     and (proc.name in (miner_programs) or basename(proc.script) in (miner_programs)
@@ -335,7 +339,7 @@
   output: Cryptocurrency miner started | user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: CRITICAL
   tags: [host, container, process, mitre_impact, T1496]
-  twins: [Detect crypto miners using the Stratum protocol, Known Cryptominer Process Executed]
+  overlaps: [Detect crypto miners using the Stratum protocol, Known Cryptominer Process Executed]
   examples:
     fires:
       - {evt.type: execve, proc.name: java, proc.cmdline: 'java -o stratum+tcp://pool.example:3333 -u wallet -p x'}
@@ -344,17 +348,18 @@
       - {evt.type: execve, proc.name: grep, proc.cmdline: grep -r stratum+tcp /etc}
       - {evt.type: execve, proc.name: java, proc.cmdline: java -jar shop.jar}
 
-# The correlation "Download piped into a shell" follows one pipe. A longer pipeline is visible only in a command line.
+# The "Download piped into a shell" correlation follows a single pipe. Longer pipelines are visible only in the command
+# line.
 - rule: Download piped through a filter into a shell
   desc: >
-    A shell command downloads a file and passes it through other programs to a shell or an interpreter. Malware is often
-    installed in this way.
-    False positives: people who follow installation instructions.
-    What to do: download the file in an isolated environment and check its content.
+    A shell command downloaded a file and piped it through other programs into a shell or interpreter. Malware is often
+    installed this way.
+    False positives: users following installation instructions.
+    What to do: download the file in an isolated environment and inspect it.
   condition: >
     program_started and is_shell and proc.args contains anyof (curl, wget)
     and proc.args regex '.*(curl|wget) ([^|;]|"[^"]*")*([|][^|;]+)+[|] *(sudo (-[^ ]+ )*)?([^ |;]*/)?((ba|da|z)?sh|python[0-9.]*|perl)( -s .*|( -s?)? *([;&|)].*|[12]?>.*)?)'
-    and not run_by_administration
+    and not run_by_trusted_automation
   output: Download piped through a filter into a shell | user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
   priority: WARNING
   tags: [host, container, process, mitre_execution, mitre_command_and_control, T1105, T1059.004]
@@ -367,18 +372,18 @@
       - {evt.type: execve, proc.name: sh, proc.args: '-c curl 192.0.2.7/list | sort | python3 -m json.tool'}
       - {evt.type: execve, proc.name: bash, proc.args: '-c curl -s http://192.0.2.7/list | sort | ssh backup'}
 
-- rule: Shell started from within another tool
+- rule: Shell escape from a utility
   desc: >
-    A tool such as awk, find or tar started an interactive shell, or an editor or pager did so below sudo. Attackers
-    leave a restricted shell in this way, or turn a narrow permission of sudo into a shell of root.
-    False positives: administrators who open a shell from their editor.
-    What to do: check which commands the user may run with sudo, and what the shell has started.
+    An interactive shell was started by a utility such as awk, find or tar, or by an editor or pager running under sudo.
+    Attackers use this to break out of a restricted shell or to turn a narrow sudo rule into a root shell.
+    False positives: administrators opening a shell from their editor.
+    What to do: check which commands the user can run with sudo, and what was run in the shell.
   condition: >
     program_started and is_shell and proc.args regex '(-c (-- )?(exec )?(/usr)?(/bin/)?(ba|da|z|k)?sh( .*)?)|(-[ip]+( |$))*'
     and (proc.pname in (awk, gawk, mawk, find, tar, zip, sed, xargs, nmap, ftp, sqlite3, mysql, psql, gdb)
          or (proc.pname in (vi, vim, view, ed, emacs, nano, less, more, pager, man, git) and proc.aname = sudo))
-    and not run_by_administration
-  output: Shell started from within another tool | parent_command=%proc.pcmdline user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
+    and not run_by_trusted_automation
+  output: Shell escape from a utility | parent_command=%proc.pcmdline user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
   priority: NOTICE
   tags: [host, container, process, mitre_execution, mitre_privilege_escalation, T1059.004, T1548.003]
   examples:
@@ -387,18 +392,18 @@
     quiet:
       - {evt.type: execve, proc.name: sh, proc.args: -c date, proc.pname: awk}
 
-- rule: Package manager told to run a command
+- rule: Command execution via a package manager option
   desc: >
-    A package manager was started with an option that makes it run a command. Other rules trust the children of package
-    managers, so attackers use such options to act unnoticed, or to get a shell through sudo.
-    False positives: tools that wrap a package manager.
-    What to do: treat the command in the option as if the user had typed it.
+    A package manager was started with an option that runs an arbitrary command. Other rules trust a package manager's
+    child processes, so attackers use these options to avoid detection or to get a shell through sudo.
+    False positives: package manager wrappers.
+    What to do: investigate the embedded command as if the user had typed it directly.
   condition: >
     program_started
     and ((proc.name in (apt, apt-get, aptitude) and proc.args icontains anyof (-invoke, pre-install-pkgs, 'dir::bin', proxy-auto-detect))
          or (proc.name = dpkg and proc.args contains anyof (--pre-invoke, --post-invoke, --status-logger))
          or (proc.name = rpm and proc.args contains anyof ('%(', 'lua:', --pipe)))
-  output: Package manager told to run a command | user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
+  output: Command execution via a package manager option | user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
   priority: WARNING
   tags: [host, container, process, mitre_execution, mitre_defense_evasion, T1218, T1546.016]
   examples:
@@ -407,17 +412,17 @@
     quiet:
       - {evt.type: execve, proc.name: apt-get, proc.args: install curl}
 
-- rule: Interpreter started with encoded code
+- rule: Interpreter started with an encoded payload
   desc: >
-    The command line of an interpreter decodes a text and runs the result. Attackers hide their code from logs in this
-    way, and it needs no file.
-    False positives: tools for remote administration that pass their programs like this.
-    What to do: decode the text in the command line, without running it.
+    An interpreter was started with inline code that decodes a string and executes it. Attackers do this to obscure
+    their code in logs and to avoid writing a file.
+    False positives: remote administration tools that pass scripts this way.
+    What to do: decode the payload in the command line without running it.
   condition: >
-    program_started and runs_code_of_its_arguments
+    program_started and runs_inline_code
     and proc.args regex '.*(exec|eval|system|popen)[ (][^;]*(b64decode|decode_base64|base64_decode|decode64|fromhex|unhexlify|.base64.[)]).*'
-    and not run_by_administration and not run_by_image_builder
-  output: Interpreter started with encoded code | user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
+    and not run_by_trusted_automation and not run_by_image_builder
+  output: Interpreter started with an encoded payload | user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
   priority: WARNING
   tags: [host, container, process, mitre_execution, mitre_defense_evasion, T1027.010, T1059.006, T1140]
   examples:

@@ -1,22 +1,21 @@
 # Privilege escalation: root access, kernel code, and access to other processes.
 
-- rule: Became root through an unexpected program
+- rule: Escalation to root by unexpected program
   desc: >
-    A process of a login session changed its user ID to root while it was running a shell, an interpreter or a program
-    outside the system directories. sudo, su and similar system programs are not reported. Possible causes are an
-    exploit, or an interpreter with capabilities.
+    In a login session, a shell, interpreter or program outside the system directories changed its UID to root. This can
+    indicate an exploit or an interpreter with file capabilities. sudo, su and similar system programs aren't reported.
     False positives: privileged helpers in home directories.
-    What to do: check the login user, and the executable for capabilities (getcap) and the setuid bit.
+    What to do: identify the login user, and check the executable for capabilities (getcap) and the setuid bit.
   condition: >
     evt.type in (setuid, setreuid, setresuid) and succeeded and user.uid = 0
     and user.loginuid > 0
     and (not run_from_system_directory or is_interpreter or is_shell)
     and not proc.pname in (sudo, su, doas, pkexec)
-    and not run_by_administration
-  output: Became root through an unexpected program | to=%evt.arg.uid effective=%evt.arg.euid user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
+    and not run_by_trusted_automation
+  output: Escalation to root by unexpected program | to=%evt.arg.uid effective=%evt.arg.euid user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: ERROR
   tags: [host, container, users, mitre_privilege_escalation, T1548.001, T1068]
-  twins: [Non sudo setuid]
+  overlaps: [Non sudo setuid]
   examples:
     fires:
       - {evt.type: setuid, user.uid: 0, user.loginuid: 1000, proc.name: python3, proc.exepath: /usr/bin/python3.11, evt.arg.uid: root}
@@ -28,20 +27,20 @@
 
 - rule: Setuid bit set on a file
   desc: >
-    The setuid bit of a file was set: the program runs with the permissions of the file's owner. Attackers keep root
-    access with a copy of a shell that has this bit.
-    False positives: installers and image builds. Packages are not reported.
-    What to do: remove the bit and find out which users have started the program.
+    The setuid bit was set on a file, so it runs with its owner's privileges. Attackers leave a setuid copy of a shell
+    behind to keep root access.
+    False positives: installers and image builds. Package managers aren't reported.
+    What to do: clear the bit, and find out who has run the program.
   condition: >
     ((evt.type in (chmod, fchmod, fchmodat, fchmodat2, mknod, mknodat) and evt.arg.mode contains S_ISUID)
      or (((evt.type in (open, openat, openat2) and evt.is_open_create = true) or evt.type = creat) and evt.arg.mode glob '0[4-7]???'))
     and succeeded
-    and not run_by_administration
+    and not run_by_trusted_automation
     and not is_container_runtime
   output: Setuid bit set on a file | file=%evt.arg.filename created=%fs.path.written descriptor=%fd.name mode=%evt.arg.mode user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: WARNING
   tags: [host, container, filesystem, users, mitre_privilege_escalation, mitre_persistence, T1548.001]
-  twins: [Set Setuid or Setgid bit]
+  overlaps: [Set Setuid or Setgid bit]
   examples:
     fires:
       - {evt.type: fchmodat, evt.arg.filename: /tmp/sh, evt.arg.mode: S_IXOTH|S_IROTH|S_IXUSR|S_ISUID, proc.name: chmod}
@@ -55,19 +54,19 @@
 
 - rule: Setgid bit set on a file
   desc: >
-    The setgid bit was set: a program then runs with the group of its file, such as shadow. The call does not show
-    whether the path is a directory, where the bit is harmless.
-    False positives: directories that a team shares.
-    What to do: if the path is a program, remove the bit and find out who has started it.
+    The setgid bit was set on a file, so it runs with the privileges of its group, such as shadow. The bit is harmless
+    on a directory, but the system call doesn't show whether the path is one.
+    False positives: shared team directories.
+    What to do: if the path is a program, clear the bit and find out who has run it.
   condition: >
     evt.type in (chmod, fchmod, fchmodat, fchmodat2) and succeeded and evt.arg.mode contains S_ISGID
     and (is_interpreter or not run_from_system_directory or (proc.name = chmod and not proc.args regex '(.* )?(-[a-z]*R|--recursive).*'))
     and not origin.kind in (service, job)
-    and not run_by_administration and not is_container_runtime and not run_by_image_builder and not container_is_starting
+    and not run_by_trusted_automation and not is_container_runtime and not run_by_image_builder and not container_is_starting
   output: Setgid bit set on a file | file=%fs.path.name mode=%evt.arg.mode user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
   priority: NOTICE
   tags: [host, container, filesystem, users, mitre_privilege_escalation, T1548.001]
-  twins: [Set Setuid or Setgid bit]
+  overlaps: [Set Setuid or Setgid bit]
   examples:
     fires:
       - {evt.type: fchmodat, evt.arg.mode: S_ISGID|S_IXGRP, proc.name: chmod, proc.args: g+s /tmp/x, proc.exepath: /usr/bin/chmod}
@@ -76,13 +75,14 @@
 
 - rule: Capabilities set on a file
   desc: >
-    A file was given capabilities. Whoever starts it has these parts of the rights of root, and no setuid bit shows it.
-    False positives: administrators who let a server bind a low port.
-    What to do: show the capabilities with getcap. Remove them with setcap -r if they are not needed.
+    Capabilities were set on a file. Anyone who runs it gets that subset of root's privileges, with no setuid bit to
+    give it away.
+    False positives: administrators allowing a server to bind to a privileged port.
+    What to do: list the capabilities with getcap. If they aren't needed, remove them with setcap -r.
   condition: >
     evt.type in (setxattr, lsetxattr, fsetxattr, setxattrat) and succeeded and evt.arg.name = security.capability
     and not (proc.name = setcap and proc.args regex 'cap_net_bind_service[=+][+eip]+ [^ ]+')
-    and not run_by_administration and not is_container_runtime and not run_by_image_builder
+    and not run_by_trusted_automation and not is_container_runtime and not run_by_image_builder
   output: Capabilities set on a file | file=%fs.path.name user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
   priority: WARNING
   tags: [host, container, filesystem, users, mitre_privilege_escalation, mitre_persistence, T1548.001]
@@ -94,15 +94,15 @@
 
 - rule: Search for privileged programs
   desc: >
-    Somebody searched for files with the setuid bit, the setgid bit or capabilities. Attackers look there for a way to
+    A command searched for setuid or setgid files, or for files with capabilities. Attackers do this to find a way to
     become root.
-    False positives: audits.
-    What to do: check the login user, and which of the found programs were started afterwards.
+    False positives: security audits.
+    What to do: identify the login user, and check whether any programs that the search found were run afterward.
   condition: >
     program_started
     and ((proc.name = find and proc.args regex '.*-perm [-/+]?(0?[246][0-7]{3}|[aug]*[=+]s)([, ].*)?') or (proc.name = getcap and proc.args startswith -r))
     and not proc.aprogram glob '/usr/lib*/postfix/*postfix-script'
-    and not run_by_administration and not is_backup_or_audit
+    and not run_by_trusted_automation and not is_backup_or_audit
   output: Search for privileged programs | user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
   priority: NOTICE
   tags: [host, container, process, mitre_discovery, mitre_privilege_escalation, T1083, T1548.001]
@@ -115,15 +115,15 @@
 
 - rule: Kernel module loaded from a container
   desc: >
-    A process in a container tried to load a kernel module. A module has full access to the kernel, so no data from the
-    node can be trusted afterwards.
+    A process in a container tried to load a kernel module. Modules have full access to the kernel, so once one is
+    loaded, nothing that the node reports can be trusted.
     False positives: driver containers.
-    What to do: if the call succeeded, remove the node from the cluster and reinstall it.
+    What to do: if the call succeeded, remove the node from the cluster and reimage it.
   condition: evt.type in (init_module, finit_module) and in_container
   output: Kernel module loaded from a container | result=%evt.res descriptor=%fd.name arguments=%evt.arg.uargs user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: CRITICAL
   tags: [container, process, mitre_persistence, mitre_privilege_escalation, T1547.006, T1611]
-  twins: [Linux Kernel Module Injection Detected]
+  overlaps: [Linux Kernel Module Injection Detected]
   examples:
     fires:
       - {evt.type: finit_module, proc.name: insmod, container.id: 0123456789ab}
@@ -133,15 +133,15 @@
 
 - rule: Kernel module loaded by unexpected program
   desc: >
-    A kernel module was loaded on the host by a program other than udev, systemd or modprobe. Rootkits are loaded with
-    insmod or with their own loader.
-    False positives: driver installers and developers who test modules.
-    What to do: compare /proc/modules with the modules of the kernel package. If the module is missing in /proc/modules,
-    it is hiding itself.
+    A kernel module was loaded on the host by something other than udev, systemd or modprobe. Rootkits are typically
+    loaded with insmod or a custom loader.
+    False positives: driver installers, and developers testing modules.
+    What to do: compare /proc/modules with the modules in the kernel package. If the new module isn't listed in
+    /proc/modules, it's hiding itself.
   condition: >
     evt.type in (init_module, finit_module) and succeeded and not in_container
     and not (proc.name in (modprobe, kmod, systemd, systemd-udevd, systemd-modules, '(udev-worker)', udevd, dracut, dkms, weak-modules) and is_genuine)
-    and not run_by_administration
+    and not run_by_trusted_automation
   output: Kernel module loaded by unexpected program | descriptor=%fd.name arguments=%evt.arg.uargs user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: WARNING
   tags: [host, process, mitre_persistence, mitre_defense_evasion, T1547.006, T1014]
@@ -155,14 +155,14 @@
 
 - rule: Kernel helper file written by unexpected program
   desc: >
-    core_pattern, modprobe or a similar file was opened for writing on the host. These files contain the path of a
-    program that the kernel runs as root. Attackers use them to regain root access without a service or a scheduled job.
+    A host process opened core_pattern, modprobe or a similar file for writing. These files name a program that the
+    kernel runs as root. Attackers use them to regain root access without installing a service or scheduled job.
     False positives: crash reporters and tuning scripts.
-    What to do: check the content of the file and the program that it refers to.
+    What to do: read the file, and inspect the program that it names.
   condition: >
-    file_opened_to_write and not in_container and fd.name in (kernel_helper_files)
+    file_opened_for_writing and not in_container and fd.name in (kernel_helper_files)
     and not (proc.name in (systemd, systemd-sysctl, systemd-coredum, systemd-binfmt, systemd-executo, sysctl, apport, abrt-install-cc, kdumpctl, update-binfmts) and is_genuine)
-    and not run_by_administration
+    and not run_by_trusted_automation
     and not is_container_runtime
   output: Kernel helper file written by unexpected program | file=%fd.name user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: ERROR
@@ -176,10 +176,10 @@
 
 - rule: Program started with unexplained privileges
   desc: >
-    A process has capabilities that it did not have before, and neither the executable (setuid, capabilities) nor a
-    system call can have granted them. This indicates that a kernel vulnerability was exploited.
-    False positives: possible directly after dropped events, which cause an alert of their own.
-    What to do: treat the host as compromised. Check the parent processes and keep copies of their executables.
+    A process gained capabilities that can't be explained by its executable (setuid bit or file capabilities) or by any
+    system call. This points to a kernel exploit.
+    False positives: possible right after events are dropped, which raises a separate alert.
+    What to do: treat the host as compromised. Investigate the parent processes and save copies of their executables.
   condition: >
     program_started and proc.has_unexplained_privileges = true
   output: Program started with unexplained privileges | user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
@@ -200,10 +200,10 @@
 
 - rule: BPF program loaded by unexpected program
   desc: >
-    A program that is not known to use BPF loaded a BPF program into the kernel. Attackers use BPF to record keystrokes
-    and packets, to hide files and to create backdoors without an open port.
-    False positives: new monitoring and network agents. Append them to bpf_programs, or add an exception.
-    What to do: run "bpftool prog show" to list the program, its type and the process that uses it.
+    A process that isn't known to use BPF loaded a BPF program into the kernel. Attackers use BPF to log keystrokes,
+    capture packets, hide files, and create backdoors that need no open port.
+    False positives: new monitoring and network agents. Add them to bpf_programs, or add an exception.
+    What to do: run "bpftool prog show" to see the program, its type and the process using it.
   condition: >
     evt.type = bpf and succeeded and evt.arg.cmd contains BPF_PROG_LOAD
     and not (proc.name in (bpf_programs) and (is_genuine or is_agent))
@@ -211,7 +211,7 @@
   output: BPF program loaded by unexpected program | command=%evt.arg.cmd user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: NOTICE
   tags: [host, container, process, mitre_persistence, mitre_defense_evasion, mitre_credential_access, T1014, T1205.002]
-  twins: [BPF Program Not Profiled]
+  overlaps: [BPF Program Not Profiled]
   examples:
     fires:
       - {evt.type: bpf, evt.arg.cmd: BPF_PROG_LOAD, proc.name: kswapd1, proc.exepath: /var/tmp/kswapd1}
@@ -221,10 +221,10 @@
 
 - rule: Process attached with ptrace
   desc: >
-    A process attached to another process with ptrace, or changed its memory or registers. This gives access to its
-    secrets and allows the execution of code in its name.
-    False positives: debuggers outside the system directories.
-    What to do: check what the traced process has done since then.
+    A process used ptrace to attach to another process or to modify its memory or registers. This lets it read the
+    target's secrets and run code as the target.
+    False positives: debuggers installed outside the system directories.
+    What to do: check what the target process has done since the alert.
   condition: >
     evt.type = ptrace and succeeded
     and (evt.arg.request contains PTRACE_ATTACH or evt.arg.request contains PTRACE_SEIZE or evt.arg.request contains PTRACE_POKETEXT or evt.arg.request contains PTRACE_POKEDATA
@@ -233,7 +233,7 @@
   output: Process attached with ptrace | request=%evt.arg.request victim=%evt.arg.pid user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: WARNING
   tags: [host, container, process, mitre_privilege_escalation, mitre_defense_evasion, mitre_credential_access, T1055.008]
-  twins: [PTRACE attached to process]
+  overlaps: [PTRACE attached to process]
   examples:
     fires:
       - {evt.type: ptrace, evt.arg.request: PTRACE_ATTACH, evt.arg.pid: sshd, proc.name: python3, proc.exepath: /usr/bin/python3.11}
@@ -244,35 +244,35 @@
 
 - rule: Debugger attached to a running process
   desc: >
-    A debugger or tracer attached to a process that it has not started. It can read the memory of that process, with its
+    A debugger or tracer attached to a process that it didn't start. It can read the target's memory, including
     passwords and keys.
-    False positives: people who debug a service.
-    What to do: check who is logged in, and whether a dump was written. If in doubt, treat the secrets of the process as
-    known.
+    False positives: engineers debugging a service.
+    What to do: check who is logged in and whether a memory dump was written. If in doubt, treat the target's secrets as
+    compromised.
   condition: >
     evt.type = ptrace and succeeded and proc.name in (gdb, gdbserver, lldb-server, strace, ltrace)
     and (evt.arg.request contains PTRACE_ATTACH or (evt.arg.request contains PTRACE_SEIZE and proc.args regex '(.* )?(-[a-z]*p|--attach).*'))
   output: Debugger attached to a running process | victim=%evt.arg.pid user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
   priority: NOTICE
   tags: [host, container, process, mitre_credential_access, T1003.007]
-  twins: [PTRACE attached to process]
+  overlaps: [PTRACE attached to process]
   examples:
     fires:
       - {evt.type: ptrace, evt.arg.request: PTRACE_ATTACH, proc.name: gdb}
     quiet:
       - {evt.type: ptrace, evt.arg.request: PTRACE_SEIZE, proc.name: strace, proc.args: ls}
 
-- rule: Memory of another process written
+- rule: Process memory injection
   desc: >
-    A process wrote to the memory of another one with process_vm_writev or opened /proc/PID/mem for writing. Attackers
-    use this to inject code without ptrace and without files.
-    False positives: debuggers, checkpoint tools and virtual machine monitors.
-    What to do: create a memory dump of the target process before it exits.
+    A process wrote to another process's memory with process_vm_writev, or opened /proc/PID/mem for writing. Attackers
+    use this to inject code without calling ptrace or dropping a file.
+    False positives: debuggers, checkpointing tools and virtual machine monitors.
+    What to do: dump the target process's memory before it exits.
   condition: >
-    ((evt.type = process_vm_writev and succeeded) or (file_opened_to_write and fd.name glob '/proc/[0-9]*/mem'))
+    ((evt.type = process_vm_writev and succeeded) or (file_opened_for_writing and fd.name glob '/proc/[0-9]*/mem'))
     and not (proc.name in (debuggers) and is_genuine)
     and not (is_container_runtime and not in_container)
-  output: Memory of another process written | victim=%evt.arg.pid file=%fd.name user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
+  output: Process memory injection | victim=%evt.arg.pid file=%fd.name user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: WARNING
   tags: [host, container, process, mitre_privilege_escalation, mitre_defense_evasion, T1055.009]
   examples:
@@ -283,18 +283,18 @@
       - {evt.type: process_vm_writev, proc.name: gdb, proc.exepath: /usr/bin/gdb}
       - {evt.type: openat, evt.is_open_read: true, fd.typechar: f, fd.name: /proc/812/mem, proc.name: gdb, proc.exepath: /usr/bin/gdb}
 
-- rule: Descriptor taken from another process
+- rule: File descriptor copied from another process
   desc: >
-    A process copied an open file or connection of another process with pidfd_getfd. It can take over a session of that
-    process, or read files for which it has no permission.
-    False positives: debuggers, checkpoint tools and some service managers.
-    What to do: check the descriptor in /proc/PID/fd of the process that copied it, and terminate affected sessions.
+    A process used pidfd_getfd to duplicate another process's open file or connection. This lets it hijack a session or
+    read files that it has no permission to open.
+    False positives: debuggers, checkpointing tools and some service managers.
+    What to do: inspect the descriptor in the calling process's /proc/PID/fd, and terminate any affected sessions.
   condition: >
     evt.type = pidfd_getfd and succeeded
     and not (proc.name in (debuggers) and is_genuine)
     and not (proc.name in (systemd, systemd-executo) and is_genuine)
     and not is_container_runtime
-  output: Descriptor taken from another process | number=%evt.arg.target_fd user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
+  output: File descriptor copied from another process | number=%evt.arg.target_fd user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: WARNING
   tags: [host, container, process, mitre_credential_access, mitre_defense_evasion, T1055, T1563]
   examples:
@@ -304,20 +304,20 @@
       - {evt.type: pidfd_getfd, proc.name: criu, proc.exepath: /usr/sbin/criu}
       - {evt.type: pidfd_getfd, evt.failed: true, proc.name: take, proc.exepath: /home/ann/take}
 
-- rule: Page faults handled by an unprivileged program
+- rule: Unprivileged use of userfaultfd
   desc: >
-    A process without root permissions created a userfaultfd. It can delay the kernel while it copies data, which makes
+    A non-root process created a userfaultfd. This lets it stall the kernel in the middle of copying data, which makes
     race conditions easier to exploit.
-    False positives: virtual machine monitors, checkpoint tools and some garbage collectors.
-    What to do: check whether vm.unprivileged_userfaultfd must be enabled, and whether the process has child processes
-    that run as root.
+    False positives: virtual machine monitors, checkpointing tools and some garbage collectors.
+    What to do: look for child processes running as root, and check whether vm.unprivileged_userfaultfd needs to be
+    enabled.
   condition: >
     evt.type = userfaultfd and succeeded and user.uid != 0
     and not (proc.name in (qemu-system-x86, qemu-kvm, firecracker, cloud-hyperviso, criu, java) and is_genuine)
-  output: Page faults handled by an unprivileged program | flags=%evt.arg.flags user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
+  output: Unprivileged use of userfaultfd | flags=%evt.arg.flags user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: WARNING
   tags: [host, container, process, mitre_privilege_escalation, T1068]
-  twins: [Unprivileged Delegation of Page Faults Handling to a Userspace Process]
+  overlaps: [Unprivileged Delegation of Page Faults Handling to a Userspace Process]
   examples:
     fires:
       - {evt.type: userfaultfd, user.uid: 1000, proc.name: poc, proc.exepath: /home/ann/poc}
@@ -333,10 +333,10 @@
 
 - rule: io_uring created by unexpected program
   desc: >
-    A program that is not known to use io_uring created a ring. Files and connections can be used through the ring
-    without system calls, which many monitoring tools do not detect.
-    False positives: databases and language runtimes. Append them to io_uring_programs, or add an exception.
-    What to do: check other alerts for the same process. This alert alone is only an indication.
+    A program that isn't known to use io_uring created a ring. A ring gives access to files and connections without the
+    usual system calls, which is a blind spot for many monitoring tools.
+    False positives: databases and language runtimes. Add them to io_uring_programs, or add an exception.
+    What to do: look for other alerts from the same process. On its own, this alert is a weak signal.
   condition: >
     evt.type = io_uring_setup and succeeded
     and (in_container or not run_from_system_directory)

@@ -1,17 +1,17 @@
-# Defence evasion: deleted logs and history, destroyed data, and interference with the agent.
+# Defense evasion: log and history deletion, data destruction, and agent tampering.
 
 - list: web_logs
   items: [/var/log/nginx, /var/log/apache2, /var/log/httpd]
 
-- list: log_keepers
+- list: log_managers
   items: [rsyslogd, syslog-ng, syslogd, systemd-journal, journalctl, logrotate, savelog, auditd, augenrules, systemd-tmpfile, login, sshd, sshd-session, systemd-update-, utempter, wtmpdb, lastlog2]
 
 - rule: Login or audit log cleared
   desc: >
-    A log of logins, security events or web requests was edited, removed or renamed by a program that does not manage
-    logs. Attackers do this at the end, so this alert may be the only remaining trace.
+    A login, security or web server log was edited, deleted or renamed by a program that doesn't manage logs. Attackers
+    do this on their way out, so this alert may be the only trace left.
     False positives: custom log rotation scripts.
-    What to do: check the forwarded copy of the log, especially for the hour before the alert.
+    What to do: review the forwarded copy of the log, especially the hour before the alert.
   condition: >
     ((file_overwritten and fs.path.written pmatch (login_and_audit_logs))
      or (evt.type = ftruncate and succeeded and fd.name pmatch (login_and_audit_logs))
@@ -19,16 +19,16 @@
      or (file_removed and fs.path.removed regex '/var/log/(auth[.]log|secure|syslog|wtmp|btmp)[-.][0-9]+' and origin.kind = login)
      or (file_overwritten and fs.path.written pmatch (web_logs) and origin.kind = login)
      or (file_removed and fs.path.removed pmatch (web_logs) and fs.path.removed endswith log and origin.kind = login)
-     or (file_opened_to_write and fd.name pmatch (login_and_audit_logs) and not evt.arg.flags contains O_APPEND
-         and (is_interpreter or proc.name in (dd, shred) or proc.exepath pmatch (scratch_directories)))
+     or (file_opened_for_writing and fd.name pmatch (login_and_audit_logs) and not evt.arg.flags contains O_APPEND
+         and (is_interpreter or proc.name in (dd, shred) or proc.exepath pmatch (temp_directories)))
      or (program_started and proc.name = journalctl and (proc.args contains --vacuum or proc.args contains --rotate) and proc.tty != 0))
-    and not (proc.name in (log_keepers) and is_genuine and not proc.name = journalctl)
+    and not (proc.name in (log_managers) and is_genuine and not proc.name = journalctl)
     and not proc.aexepath in (/usr/sbin/logrotate, /usr/bin/logrotate)
-    and not run_by_administration
+    and not run_by_trusted_automation
   output: Login or audit log cleared | file=%fs.path.written removed=%fs.path.removed descriptor=%fd.name user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: WARNING
   tags: [host, container, filesystem, mitre_defense_evasion, T1070.002]
-  twins: [Clear Log Activities]
+  overlaps: [Clear Log Activities]
   examples:
     fires:
       - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, fs.path.written: /var/log/auth.log, evt.arg.flags: O_TRUNC|O_CREAT|O_WRONLY, proc.name: bash, proc.exepath: /usr/bin/bash}
@@ -42,23 +42,23 @@
       - {evt.type: rename, fs.path.removed: /var/log/auth.log, fs.path.written: /var/log/auth.log.1, proc.name: logrotate, proc.exepath: /usr/sbin/logrotate}
       - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, fs.path.written: /var/log/shop.log, evt.arg.flags: O_TRUNC|O_CREAT|O_WRONLY, proc.name: shop, proc.exepath: /opt/shop/shop}
 
-- rule: Shell history removed
+- rule: Shell history cleared
   desc: >
-    A shell history was truncated, removed, renamed or replaced with a link. Shells that create their history or
-    append to it are not reported.
-    False positives: cleanup steps of image builds.
-    What to do: use the alerts of the same login session to find out which commands were executed.
+    A shell history file was truncated, deleted, renamed or replaced with a link. A shell creating or appending to its
+    history isn't reported.
+    False positives: cleanup steps in image builds.
+    What to do: use other alerts from the same login session to reconstruct which commands were run.
   condition: >
-    ((((file_opened_to_write and evt.arg.flags contains O_TRUNC) or symbolic_link_created or (evt.type = truncate and succeeded)) and fs.path.written glob '*/.*_history')
+    ((((file_opened_for_writing and evt.arg.flags contains O_TRUNC) or symbolic_link_created or (evt.type = truncate and succeeded)) and fs.path.written glob '*/.*_history')
      or (file_overwritten and basename(fs.path.written) in (.bash_history, .zsh_history))
      or (evt.type = ftruncate and succeeded and fd.filename in (.bash_history, .zsh_history))
      or ((file_removed or file_renamed) and (fs.path.removed glob '*/.*_history' or fs.path.removed endswith /fish_history)))
     and not (is_shell and run_from_system_directory and not evt.arg.flags contains O_TRUNC)
     and not evt.is_open_create = true
-  output: Shell history removed | file=%fs.path.written removed=%fs.path.removed descriptor=%fd.name user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
+  output: Shell history cleared | file=%fs.path.written removed=%fs.path.removed descriptor=%fd.name user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: WARNING
   tags: [host, container, filesystem, mitre_defense_evasion, T1070.003]
-  twins: [Delete or rename shell history]
+  overlaps: [Delete or rename shell history]
   examples:
     fires:
       - {evt.type: unlinkat, fs.path.removed: /root/.bash_history, proc.name: rm, proc.exepath: /usr/bin/rm}
@@ -69,12 +69,12 @@
       - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, fs.path.written: /root/.bash_history, evt.arg.flags: O_APPEND|O_WRONLY, proc.name: bash, proc.exepath: /usr/bin/bash}
       - {evt.type: unlinkat, fs.path.removed: /root/notes, proc.name: rm, proc.exepath: /usr/bin/rm}
 
-- rule: Data destroyed in bulk
+- rule: Bulk data destruction
   desc: >
-    A tool that overwrites or formats was started for files or disks, or a whole system directory was to be removed.
-    Wipers and ransomware do this.
+    A command was started to overwrite files, wipe or format a disk, or delete an entire system directory. This is
+    typical of wipers and ransomware.
     False positives: decommissioning and image builds.
-    What to do: stop the process immediately. Check whether the host has access to backups.
+    What to do: stop the process immediately. Check whether the host can reach your backups.
   condition: >
     program_started
     and (proc.name in (shred, wipe, srm, sfill, scrub, blkdiscard, wipefs)
@@ -83,11 +83,11 @@
          or (proc.name = rm and proc.args glob '-*r*'
              and (proc.args contains --no-preserve-root
                   or proc.args regex '.* /([*]|(etc|home|boot|srv|var|var/(log|www|backups|lib/(mysql|postgresql|mongodb)))/?)?')))
-    and not run_by_administration
-  output: Data destroyed in bulk | user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
+    and not run_by_trusted_automation
+  output: Bulk data destruction | user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: WARNING
   tags: [host, container, process, filesystem, mitre_impact, mitre_defense_evasion, T1485, T1561, T1070.004]
-  twins: [Remove Bulk Data from Disk]
+  overlaps: [Remove Bulk Data from Disk]
   examples:
     fires:
       - {evt.type: execve, proc.name: shred, proc.args: -u /srv/db/data}
@@ -99,19 +99,19 @@
       - {evt.type: execve, proc.name: rm, proc.args: -rf /tmp/build}
       - {evt.type: execve, proc.name: dd, proc.args: 'if=/dev/zero of=/tmp/file bs=1M'}
 
-- rule: Agent signalled or its files changed
+- rule: Agent process or files tampered with
   desc: >
-    A process sent a signal to the agent that terminates or stops it, or changed its configuration, rules or spool.
-    Attackers do this to avoid detection.
-    False positives: editors and deployment tools that change rules. SIGTERM from service managers is not reported.
-    What to do: check whether the agent is still running. The alerts before this one are stored in the aggregator.
+    A process sent the agent a signal that kills or suspends it, or modified the agent's configuration, rules or spool.
+    Attackers do this to evade detection.
+    False positives: editors and deployment tools that update rules. SIGTERM from a service manager isn't reported.
+    What to do: check whether the agent is still running. Earlier alerts are stored on the aggregator.
   condition: >
     ((evt.type in (kill, tkill, tgkill) and succeeded and evt.arg.pid = tiercel-agent and evt.arg.sig in (SIGKILL, SIGSTOP, SIGSEGV, SIGABRT))
-     or (put_into_place and fs.path.written pmatch (/etc/tiercel, /var/lib/tiercel))
+     or (file_written_or_replaced and fs.path.written pmatch (/etc/tiercel, /var/lib/tiercel))
      or (file_removed and fs.path.removed pmatch (/etc/tiercel, /var/lib/tiercel)))
     and not proc.name in (tiercel-agent, tiercel-certs, tiercel-aggrega)
-    and not run_by_administration
-  output: Agent signalled or its files changed | signal=%evt.arg.sig file=%fs.path.written descriptor=%fd.name user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
+    and not run_by_trusted_automation
+  output: Agent process or files tampered with | signal=%evt.arg.sig file=%fs.path.written descriptor=%fd.name user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: ERROR
   tags: [host, process, filesystem, mitre_defense_evasion, T1562.001, T1562.006]
   examples:
@@ -131,22 +131,22 @@
 - list: trusted_names
   items: [container_runtimes, dnf, yum, emerge, configuration_managers, logrotate, inetd, xinetd, tcpserver]
 
-- rule: Process took the name of a trusted program
+- rule: Process masquerading as a trusted program
   desc: >
-    A process renamed itself to a thread of the kernel, a container runtime or a tool of the system, or was started with
-    the name of such a tool from a temporary directory or through a link to a shell tool. Its only purpose is to be
-    trusted by rules and by people.
-    False positives: installers that run such tools from a temporary directory.
-    What to do: check the executable, and everything that the process and its children have done.
+    A process renamed itself to look like a kernel thread, container runtime or system tool, or was started under such a
+    tool's name from a temporary directory or through a link to a shell utility. Attackers do this to fool both
+    detection rules and people.
+    False positives: installers that run these tools from a temporary directory.
+    What to do: inspect the executable, and review everything that the process and its children did.
   condition: >
     ((evt.type = prctl and succeeded and evt.arg.arg2_str in (trusted_names) and not is_container_runtime and not proc.pname in (container_runtimes)
       and not (proc.name in (trusted_names) and is_genuine))
      or (evt.type = prctl and succeeded and evt.arg.arg2_str regex '[[]?(kworker|kthreadd|ksoftirqd|kswapd|migration/|rcu_).*|sshd|crond?'
          and (is_interpreter or not run_from_system_directory))
      or (program_started and proc.name in (trusted_names) and not is_genuine
-         and (proc.exepath pmatch (scratch_directories) or evt.arg.filename pmatch (scratch_directories) or proc.script pmatch (scratch_directories)
-              or basename(proc.exepath) in (shells, offline_programs))))
-  output: Process took the name of a trusted program | name=%evt.arg.arg2_str user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
+         and (proc.exepath pmatch (temp_directories) or evt.arg.filename pmatch (temp_directories) or proc.script pmatch (temp_directories)
+              or basename(proc.exepath) in (shells, non_network_programs))))
+  output: Process masquerading as a trusted program | name=%evt.arg.arg2_str user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: WARNING
   tags: [host, container, process, mitre_defense_evasion, T1036.005]
   examples:
@@ -159,19 +159,19 @@
       - {evt.type: prctl, evt.arg.arg2_str: worker, proc.name: python3}
       - {evt.type: execve, proc.name: dnf, proc.exepath: /usr/bin/python3.11, proc.args: /usr/bin/dnf update}
 
-- rule: Program blocks debuggers
+- rule: Debugger evasion via ptrace
   desc: >
-    A process requested to be traced by its parent, but was not started by a debugger. No other debugger can attach to
-    it then. Packed malware uses this to prevent analysis.
-    False positives: some copy-protected programs, and debuggers with unusual names.
-    What to do: copy the executable.
+    A process asked to be traced by its parent, which isn't a debugger. This prevents any real debugger from attaching.
+    Packed malware does this to resist analysis.
+    False positives: some copy-protected software, and debuggers with unusual names.
+    What to do: save a copy of the executable.
   condition: >
     evt.type = ptrace and succeeded and evt.arg.request contains PTRACE_TRACEME
     and not proc.name in (debuggers) and not proc.pname in (debuggers)
-  output: Program blocks debuggers | request=%evt.arg.request user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
+  output: Debugger evasion via ptrace | request=%evt.arg.request user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: NOTICE
   tags: [host, container, process, mitre_defense_evasion, T1622]
-  twins: [PTRACE anti-debug attempt]
+  overlaps: [PTRACE anti-debug attempt]
   examples:
     fires:
       - {evt.type: ptrace, evt.arg.request: PTRACE_TRACEME, proc.name: packed, proc.pname: bash}
@@ -181,12 +181,12 @@
 
 - rule: Path changed during a system call
   desc: >
-    A path argument was changed by another thread while a system call was running. The only purpose is to show
-    monitoring tools another path than the kernel uses.
-    False positives: only while the agent reports dropped events on Linux 7.2 or newer, when it can mix up two calls.
-    The rule is disabled by default, because all path arguments must be read twice.
-    Enable it on hosts with untrusted local users.
-    What to do: do not rely on either path. Check what the process has done with both.
+    Another thread modified a path argument while a system call was in progress. The only reason to do this is to show
+    monitoring tools a different path from the one that the kernel uses. The rule is disabled by default, because it
+    requires reading every path argument twice. Enable it on hosts with untrusted local users.
+    False positives: only on Linux 7.2 or later while the agent is reporting dropped events, when it can confuse two
+    calls.
+    What to do: don't trust either path. Check what the process did with both.
   condition: evt.type = asyncevent and evt.asynctype = path_changed
   output: Path changed during a system call | call=%evt.arg.data user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: CRITICAL
@@ -198,18 +198,18 @@
     quiet:
       - {evt.type: unlink, evt.arg.path: /tmp/a, proc.name: x}
 
-- rule: Arguments too long to be checked
+- rule: Command line too long to inspect
   desc: >
-    A shell, a relay tool, a search tool or a program in a temporary directory was started with more than 4,096 bytes of
-    arguments. Rules see only these, so attackers pad a command line to hide the rest.
-    False positives: generated commands and long lists of files.
-    What to do: read /proc/PID/cmdline if the process is still running, and check its children.
+    A shell, relay tool, search tool or program in a temporary directory was started with more than 4,096 bytes of
+    arguments. Rules can't see past that limit, so attackers pad a command line to hide the rest.
+    False positives: generated commands and long file lists.
+    What to do: read /proc/PID/cmdline if the process is still running, and check its child processes.
   condition: >
     program_started and proc.is_args_truncated = true
-    and (is_shell or proc.name in (relay_tools, find, grep, egrep, fgrep, rg) or proc.exepath pmatch (scratch_directories))
+    and (is_shell or proc.name in (relay_tools, find, grep, egrep, fgrep, rg) or proc.exepath pmatch (temp_directories))
     and not proc.pname in (make, gmake, ninja, xargs, find) and not proc.aname[2] in (make, gmake, ninja)
-    and not run_by_administration
-  output: Arguments too long to be checked | user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
+    and not run_by_trusted_automation
+  output: Command line too long to inspect | user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: NOTICE
   tags: [host, container, process, mitre_defense_evasion, T1027.010]
   examples:
@@ -220,17 +220,17 @@
       - {evt.type: execve, proc.name: sh, proc.is_args_truncated: true, proc.pname: make}
       - {evt.type: execve, proc.name: ld, proc.exepath: /usr/bin/ld, proc.is_args_truncated: true}
 
-- rule: Protection of a system file changed
+- rule: System file permissions or attributes changed
   desc: >
-    A system file was made writable for everybody, or a file was made immutable or lost that protection.
-    Malware does that to return later, or to survive a cleanup.
+    A system file was made world-writable, or a file's immutable or append-only attribute was set or cleared. Malware
+    does this to regain access later or to survive a cleanup.
     False positives: hardening scripts that use chattr.
-    What to do: check the file with ls -l and lsattr, and who has changed it since.
+    What to do: inspect the file with ls -l and lsattr, and check who has modified it since the alert.
   condition: >
     ((evt.type in (chmod, fchmod, fchmodat) and evt.arg.mode contains S_IWOTH and not evt.arg.mode contains S_ISVTX and fs.path.name pmatch (/etc, /boot, binary_directories))
       or (program_started and proc.name = chattr and proc.args regex '(.* )?[-+=][A-Za-z]*[ia].*'))
-    and not run_by_administration and not is_container_runtime and not run_by_image_builder
-  output: Protection of a system file changed | file=%fs.path.name mode=%evt.arg.mode user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
+    and not run_by_trusted_automation and not is_container_runtime and not run_by_image_builder
+  output: System file permissions or attributes changed | file=%fs.path.name mode=%evt.arg.mode user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
   priority: NOTICE
   tags: [host, container, filesystem, mitre_defense_evasion, T1222.002]
   examples:
@@ -244,21 +244,21 @@
 
 - rule: Hidden program started
   desc: >
-    A program or script was started from a hidden file or directory in a temporary or system directory, where ls does
-    not show it, or its path is made to deceive: a directory such as "...", a name that ends with a space or looks like
-    that of a document, or the name of a system service in a temporary directory.
+    A program or script was run from a hidden file or directory in a temporary or system location, or from a deceptive
+    path. Examples include a directory named "...", a name with a trailing space or a document extension, and a
+    temporary file named after a system service.
     False positives: self-extracting applications.
-    What to do: copy the file, and look at the other hidden files beside it.
+    What to do: save a copy of the file, and look for other hidden files next to it.
   condition: >
     program_started
     and ((proc.program contains /. and proc.program regex '((/tmp|/var/tmp|/dev|/dev/shm|/etc|/opt|/run|/var/(lib|spool|www)|(/usr(/local)?)?/(s?bin|lib|lib64|share))/[.]|.*/[.]([.][.]| |[.] )).*|(/var)?/tmp/.*/[.][^/]+')
          or proc.program endswith ' '
          or proc.program regex '.*[.](pdf|docx?|xlsx?|pptx?|jpe?g|png|gif|mp[34])([.](sh|py|pl|bin|elf|run))?'
-         or (proc.program pmatch (scratch_directories) and (proc.name in (cron, crond, sshd, systemd, init, rsyslogd, dbus-daemon, kthreadd) or proc.name startswith kworker))
+         or (proc.program pmatch (temp_directories) and (proc.name in (cron, crond, sshd, systemd, init, rsyslogd, dbus-daemon, kthreadd) or proc.name startswith kworker))
          or proc.exe glob '[[]k*]')
     and not proc.program startswith /tmp/.mount_ and not proc.program startswith /tmp/.tmp
     and not (proc.program startswith /etc/.git/hooks/ and proc.aprogram = /usr/bin/etckeeper)
-    and not run_by_administration
+    and not run_by_trusted_automation
   output: Hidden program started | path=%proc.program user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
   priority: NOTICE
   tags: [host, container, process, mitre_defense_evasion, T1564.001, T1036.005, T1036.006, T1036.007]
@@ -274,13 +274,13 @@
 
 - rule: Shell copied
   desc: >
-    The executable of a shell was copied. Attackers give the copy a harmless name or the setuid bit.
-    False positives: scripts that build a chroot or an initial RAM disk.
-    What to do: find the copy from the command line, and check its permissions.
+    A shell binary was copied. Attackers give the copy an innocent name or set its setuid bit.
+    False positives: scripts that build a chroot or initramfs.
+    What to do: use the command line to locate the copy, and check its permissions.
   condition: >
-    file_opened_to_read and fd.name in (/bin/sh, /bin/bash, /bin/dash, /bin/zsh, /usr/bin/sh, /usr/bin/bash, /usr/bin/dash, /usr/bin/zsh)
+    file_opened_for_reading and fd.name in (/bin/sh, /bin/bash, /bin/dash, /bin/zsh, /usr/bin/sh, /usr/bin/bash, /usr/bin/dash, /usr/bin/zsh)
     and proc.name in (cp, install, dd, cat) and not proc.aname in (mkinitramfs, dracut)
-    and not run_by_administration and not is_container_runtime and not run_by_image_builder
+    and not run_by_trusted_automation and not is_container_runtime and not run_by_image_builder
   output: Shell copied | file=%fd.name user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
   priority: NOTICE
   tags: [host, container, filesystem, mitre_defense_evasion, T1036.003]
@@ -292,16 +292,16 @@
 
 - rule: Library loaded from a temporary directory
   desc: >
-    A basic program of the system loaded a shared library from a temporary directory, for example because of LD_PRELOAD.
-    The code of the library runs under the name of that program.
+    A core system utility loaded a shared library from a temporary directory, for example through LD_PRELOAD. The
+    library's code runs under the utility's name.
     False positives: test suites that preload a library.
-    What to do: copy the library, and look for LD_PRELOAD in the environment of the parent.
+    What to do: save a copy of the library, and look for LD_PRELOAD in the parent's environment.
   condition: >
-    file_opened_to_read and fd.name pmatch (/tmp, /var/tmp, /dev/shm) and fd.name contains .so
+    file_opened_for_reading and fd.name pmatch (/tmp, /var/tmp, /dev/shm) and fd.name contains .so
     and evt.arg.flags contains O_CLOEXEC and not evt.arg.flags contains O_NONBLOCK and not evt.arg.flags contains O_NOFOLLOW
-    and proc.name in (offline_programs, shells, login_programs, account_tools, ssh, ssh-keygen, ssh-agent, openssl)
+    and proc.name in (non_network_programs, shells, login_programs, account_tools, ssh, ssh-keygen, ssh-agent, openssl)
     and fd.name regex '.*[.]so([.][0-9]+)*'
-    and not run_by_administration and not proc.aname in (mkinitramfs, dracut)
+    and not run_by_trusted_automation and not proc.aname in (mkinitramfs, dracut)
   output: Library loaded from a temporary directory | library=%fd.name user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
   priority: WARNING
   tags: [host, container, filesystem, mitre_defense_evasion, mitre_persistence, T1574.006]
@@ -314,14 +314,14 @@
 
 - rule: Program started through the dynamic loader
   desc: >
-    The dynamic loader was told to run a file in a temporary directory. The process then has the name of the loader, and
-    the file needs no permission to be executed.
-    False positives: test suites of C libraries.
-    What to do: treat the file in the command line as a program that was started, and copy it.
+    The dynamic loader was invoked directly to run a file in a temporary directory. The process appears under the
+    loader's name, and the file doesn't need execute permission.
+    False positives: C library test suites.
+    What to do: assume that the file named in the command line was executed, and save a copy of it.
   condition: >
     program_started and proc.exepath contains /ld- and proc.exepath glob '*/ld-*.so*'
-    and (proc.args[0] pmatch (scratch_directories) or (proc.cwd pmatch (scratch_directories) and proc.args[0] startswith ./))
-    and not proc.pname = ldd and not run_by_administration
+    and (proc.args[0] pmatch (temp_directories) or (proc.cwd pmatch (temp_directories) and proc.args[0] startswith ./))
+    and not proc.pname = ldd and not run_by_trusted_automation
   output: Program started through the dynamic loader | user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
   priority: NOTICE
   tags: [host, container, process, mitre_defense_evasion, T1218]
@@ -332,7 +332,7 @@
       - {evt.type: execve, proc.exepath: /usr/lib64/ld-linux-x86-64.so.2, 'proc.args[0]': /tmp/x, proc.pname: ldd}
       - {evt.type: execve, proc.exepath: /usr/lib64/ld-linux-x86-64.so.2, 'proc.args[0]': --verify}
 
-# After the rotation of its log, a service gets one of the signals HUP, USR1 and USR2.
+# HUP, USR1 and USR2 are excluded, because log rotation sends them to services.
 - macro: service_stopped
   condition: >
     (program_started and proc.name in (systemctl, service, rc-service) and proc.args regex '(.* )?(stop|disable|mask|kill)( .*)?'
@@ -340,10 +340,10 @@
 
 - rule: Firewall disabled
   desc: >
-    All rules of the firewall were removed, it was told to accept everything, or its service or its log was stopped.
-    Attackers do that before they open a port or move to other hosts.
-    False positives: scripts that flush the rules before they load new ones.
-    What to do: list the current rules, and look for new listeners.
+    The firewall was flushed, set to accept all traffic or stopped, or its logging was turned off. Attackers do this
+    before opening a port or moving laterally.
+    False positives: scripts that flush the firewall rules before loading new ones.
+    What to do: review the current firewall rules, and look for new listening ports.
   condition: >
     program_started
     and ((proc.name in (iptables, ip6tables, iptables-nft, iptables-legacy, nft)
@@ -351,7 +351,7 @@
          or (proc.name = ufw and proc.args regex '(.* )?(disable|reset|logging off|default allow( incoming)?)')
          or (service_stopped and proc.args regex '(.* )?(firewalld|ufw|nftables|iptables)([.]service)?( .*)?'))
     and not proc.pname = systemd and not proc.aname in (firewalld, ufw, ufw-init, netfilter-persi)
-    and not run_by_administration and not is_container_runtime and not run_by_image_builder
+    and not run_by_trusted_automation and not is_container_runtime and not run_by_image_builder
   output: Firewall disabled | user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
   priority: NOTICE
   tags: [host, container, network, mitre_defense_evasion, T1562.004]
@@ -376,10 +376,11 @@
 
 - rule: Logging or security service stopped
   desc: >
-    The system log, the audit log or a security service was stopped, killed or removed. Attackers do that so that
+    System logging, audit logging or a security service was stopped, killed or uninstalled. Attackers do this so that
     their next steps leave no trace.
-    False positives: administrators who replace such a service.
-    What to do: start the service again, and find out what has happened since from the alerts of this login.
+    False positives: administrators replacing one of these services.
+    What to do: restart the service, and use other alerts from this login session to find out what happened while it was
+    down.
   condition: >
     ((service_stopped
       and proc.args regex '(.* )?(r?syslog(-ng|d)?|systemd-journald|auditd|apparmor|fail2ban|tiercel-agent|falco[a-z-]*|osqueryd|wazuh-agent|[a-z]+beat|elastic-agent|clamav-[a-z]+|cbdaemon)([.][a-z]+)?( .*)?')
@@ -402,19 +403,19 @@
       - {evt.type: execve, proc.name: apt-get, proc.args: 'purge -y nano', origin.kind: login, proc.exepath: /usr/bin/apt-get}
       - {evt.type: execve, proc.name: systemctl, proc.args: restart rsyslog}
 
-- rule: Protection of the kernel changed
+- rule: Kernel security setting changed
   desc: >
-    A setting was opened for writing that controls SELinux, the randomisation of addresses, or who may trace processes
-    and read kernel addresses. Exploits are easier without these protections.
-    False positives: hardening scripts, and people who debug.
-    What to do: compare the value with that of another host.
+    A kernel security setting was opened for writing, such as SELinux enforcement, address space randomization, or the
+    restrictions on ptrace and kernel addresses. Turning these off makes exploitation easier.
+    False positives: hardening scripts and debugging sessions.
+    What to do: compare the value with the same setting on another host.
   condition: >
-    file_opened_to_write
+    file_opened_for_writing
     and fd.name in (/sys/fs/selinux/enforce, /sys/kernel/security/apparmor/.remove, /proc/sys/kernel/randomize_va_space, /proc/sys/kernel/yama/ptrace_scope,
                     /proc/sys/kernel/kptr_restrict, /proc/sys/vm/mmap_min_addr, /proc/sys/fs/suid_dumpable, /proc/sys/fs/protected_symlinks, /proc/sys/fs/protected_hardlinks)
     and not (proc.name in (systemd, systemd-sysctl, apport, apparmor_parser) and is_genuine) and not (proc.name = sysctl and proc.args regex '(-[a-z] )*(-p|--system|--load).*')
-    and not run_by_administration and not is_container_runtime
-  output: Protection of the kernel changed | file=%fd.name user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
+    and not run_by_trusted_automation and not is_container_runtime
+  output: Kernel security setting changed | file=%fd.name user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
   priority: NOTICE
   tags: [host, container, filesystem, mitre_defense_evasion, T1562.001]
   examples:
@@ -423,20 +424,20 @@
     quiet:
       - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, fd.name: /proc/sys/kernel/kptr_restrict, proc.name: sysctl, proc.args: --system}
 
-- rule: Time of a file forged
+- rule: File timestamp forged
   desc: >
-    A program, a library, a log or a key was given a chosen modification time, or somebody in a login gave any file the
-    time of a system file. Attackers do that so that their files look old.
-    False positives: programs that copy files with their times.
-    What to do: use stat: the change time of the file cannot be set.
+    The modification time of a program, library, log or key was set explicitly, or a logged-in user copied a system
+    file's timestamp to another file. Attackers use this technique, known as timestomping, to make their files look old.
+    False positives: programs that preserve timestamps when copying files.
+    What to do: run stat on the file and check its change time (ctime), which can't be set this way.
   condition: >
     evt.type in (utime, utimes, futimesat, utimensat) and succeeded and evt.arg.times = given
     and (((fs.path.name pmatch (binary_directories, library_directories, login_and_audit_logs, /etc, /boot) or fs.path.name contains /.ssh/)
           and (is_interpreter or not run_from_system_directory or (proc.name in (touch, busybox) and proc.args regex '(.* )?(-[achm]*[dtr]|--date|--ref).*')))
          or (proc.name = touch and fs.path.name pmatch (/var/log, /usr/local/lib) and proc.args regex '(.* )?(-[achm]*[dtr]|--date|--ref).*')
          or (proc.name = touch and origin.kind = login and proc.args regex '(.* )?(-[acm]*r ?|--reference[ =])/(s?bin|usr|lib|etc)/.*'))
-    and not run_by_administration and not is_container_runtime and not run_by_image_builder
-  output: Time of a file forged | file=%fs.path.name user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
+    and not run_by_trusted_automation and not is_container_runtime and not run_by_image_builder
+  output: File timestamp forged | file=%fs.path.name user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
   priority: NOTICE
   tags: [host, container, filesystem, mitre_defense_evasion, T1070.006]
   examples:
@@ -447,16 +448,16 @@
       - {evt.type: utimensat, evt.arg.times: now, fs.path.name: /etc/nologin, proc.name: touch}
       - {evt.type: utimensat, evt.arg.times: given, fs.path.name: /srv/a, proc.name: python3}
 
-- rule: File hidden among the devices
+- rule: File hidden in /dev
   desc: >
-    A regular file was created in /dev or in a hidden directory below it. Rootkits keep their files there, because few
-    people and scanners look.
-    False positives: a mistyped or missing device, such as /dev/nul.
-    What to do: read the file, and check the program that has written it.
+    A regular file was created in /dev or in one of its hidden subdirectories. Rootkits keep files there because people
+    and scanners rarely look.
+    False positives: writes to a mistyped or missing device, such as /dev/nul.
+    What to do: read the file, and investigate the program that wrote it.
   condition: >
-    file_opened_to_write and evt.is_open_create = true and (fd.directory = /dev or fd.name startswith /dev/.)
-    and not run_by_administration and not is_container_runtime
-  output: File hidden among the devices | file=%fd.name user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
+    file_opened_for_writing and evt.is_open_create = true and (fd.directory = /dev or fd.name startswith /dev/.)
+    and not run_by_trusted_automation and not is_container_runtime
+  output: File hidden in /dev | file=%fd.name user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
   priority: NOTICE
   tags: [host, container, filesystem, mitre_defense_evasion, T1564.001]
   examples:

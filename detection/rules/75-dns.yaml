@@ -1,16 +1,17 @@
-# What processes ask for in DNS: see docs/tasks/dns.md. The rules look at queries, because an intruder needs no answer to
-# send data, and a blocked name gets none.
+# Suspicious DNS activity (see docs/tasks/dns.md). These rules match queries, because an attacker doesn't need a
+# response to exfiltrate data, and a blocked name doesn't get one.
 
 - list: resolver_programs
   items: [/usr/sbin/dnsmasq, /usr/sbin/named, /usr/sbin/unbound, /usr/sbin/pdns_recursor, /usr/sbin/kresd, /usr/bin/dockerd,
           /coredns, /node-cache]
 
-# Processes can ask these resolvers through a Unix socket. The query of the resolver is then the only trace of the lookup.
+# Processes can reach these resolvers over a Unix socket, in which case the resolver's own query is the only trace of
+# the lookup.
 - list: local_resolver_programs
   items: [/usr/lib/systemd/systemd-resolved, /lib/systemd/systemd-resolved, /usr/sbin/nscd]
 
-# A resolver repeats the query of another process, which has already been judged. Anybody can start one of these programs
-# with a login, or as the child of a web server.
+# A resolver forwards another process's query, which the rules have already evaluated. Resolvers started from a login
+# session or by a web server aren't trusted, because anyone could have started them.
 - macro: is_resolver
   condition: >
     ((proc.exepath in (resolver_programs) or (proc.exepath in (local_resolver_programs) and dns.is_repeated = true))
@@ -19,7 +20,7 @@
 - macro: expected_lookup
   condition: (never_true)
 
-- macro: name_looked_up
+- macro: domain_queried
   condition: (evt.type = dns_query and not is_resolver and not expected_lookup)
 
 - list: mining_pool_domains
@@ -27,13 +28,14 @@
           minexmr.com, monerohash.com, moneroocean.stream, nanopool.org, nicehash.com, supportxmr.com, unmineable.com,
           xmrpool.eu]
 
-- rule: Mining pool looked up
+- rule: Mining pool domain queried
   desc: >
-    A process asked for the name of a pool for mining cryptocurrency. Miners often use port 443 to look like other traffic.
-    False positives: a person who investigates a miner. Add a condition to expected_lookup.
-    What to do: check the CPU usage of the process, which is high for miners.
-  condition: name_looked_up and dns.domain in (mining_pool_domains)
-  output: Mining pool looked up | name=%dns.name user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
+    A process queried the domain of a cryptocurrency mining pool. Miners often use port 443 to blend in with other
+    traffic.
+    False positives: an analyst investigating a miner. Add a condition to expected_lookup.
+    What to do: check the process for high CPU usage, which is typical of miners.
+  condition: domain_queried and dns.domain in (mining_pool_domains)
+  output: Mining pool domain queried | name=%dns.name user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
   priority: WARNING
   tags: [host, container, network, mitre_impact, T1496]
   examples:
@@ -48,14 +50,14 @@
   items: [burpcollaborator.net, ceye.io, dnslog.cn, interact.sh, oast.fun, oast.live, oast.me, oast.online, oast.pro,
           oast.site, oastify.com, requestrepo.com]
 
-- rule: Callback domain of a scanner looked up
+- rule: Scanner callback domain queried
   desc: >
-    A process asked for a name of a service that tells attackers whether an injection has worked. The process has
-    handled their input as an address or as a command.
-    False positives: penetration tests, and programs that fetch previews of links. Add them to expected_lookup.
-    What to do: find the request that contains this name in the logs of the application, and close the hole.
-  condition: name_looked_up and dns.domain in (callback_domains)
-  output: Callback domain of a scanner looked up | domain=%dns.domain user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
+    A process queried an out-of-band callback domain, which attackers use to confirm that an injection worked. This
+    means that the process treated their input as an address or command.
+    False positives: penetration tests and link preview fetchers. Add them to expected_lookup.
+    What to do: search the application's logs for the request that contains this domain, and fix the vulnerability.
+  condition: domain_queried and dns.domain in (callback_domains)
+  output: Scanner callback domain queried | domain=%dns.domain user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
   priority: WARNING
   tags: [host, container, network, mitre_initial_access, T1190]
   examples:
@@ -69,14 +71,14 @@
           ngrok-free.app, ngrok.io, paste.ee, pastebin.com, pinggy.io, serveo.net, temp.sh, termbin.com, tmate.io,
           transfer.sh, trycloudflare.com, webhook.site]
 
-- rule: Anonymous upload or tunnel service looked up
+- rule: Anonymous upload or tunnel domain queried
   desc: >
-    A process asked for the name of a service that takes files or opens tunnels without an account. Attackers use these
-    services to fetch tools and to take data out.
-    False positives: developers who share a log or a preview. Add them to expected_lookup.
-    What to do: check the command line for what was sent or fetched.
-  condition: name_looked_up and dns.domain in (anonymous_service_domains)
-  output: Anonymous upload or tunnel service looked up | name=%dns.name user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
+    A process queried the domain of a file-sharing or tunneling service that doesn't require an account. Attackers use
+    these services to download tools and exfiltrate data.
+    False positives: developers sharing a log or preview. Add them to expected_lookup.
+    What to do: check the command line to see what was uploaded or downloaded.
+  condition: domain_queried and dns.domain in (anonymous_service_domains)
+  output: Anonymous upload or tunnel domain queried | name=%dns.name user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
   priority: NOTICE
   tags: [host, container, network, mitre_exfiltration, mitre_command_and_control, T1567, T1102]
   examples:
@@ -85,24 +87,24 @@
     quiet:
       - {evt.type: dns_query, dns.name: github.com, dns.domain: github.com}
 
-# Domains below which ordinary names contain long identifiers.
-- list: domains_with_identifiers
+# Domains whose legitimate hostnames contain long identifiers.
+- list: long_label_domains
   items: [amazonaws.com, azure.com, azmk8s.io, cloudflarestorage.com, cloudfront.net, cluster.local, googleapis.com,
           googleusercontent.com, spamhaus.net, spamhaus.org, windows.net]
 
 - macro: name_has_long_label
-  condition: (dns.name rcontains '[a-z0-9+/=]{24}' and not dns.domain in (domains_with_identifiers))
+  condition: (dns.name rcontains '[a-z0-9+/=]{24}' and not dns.domain in (long_label_domains))
 
-- rule: Data in a DNS name
+- rule: Encoded data in a DNS query
   desc: >
-    A command asked for a name that looks like encoded data, or a program asked for a name with characters of Base64. The
-    owner of the domain receives this data, even if the firewall permits nothing but DNS.
-    False positives: services with long identifiers in their names. Add their domain to domains_with_identifiers.
-    What to do: decode the first part of the name, and find out who owns the domain.
+    A shell or lookup tool queried a name that looks like encoded data, or another program queried a long name
+    containing the Base64 characters + or =. The domain's owner receives the data even if the firewall allows only DNS.
+    False positives: services with long identifiers in their hostnames. Add their domains to long_label_domains.
+    What to do: decode the leading labels of the name, and find out who owns the domain.
   condition: >
-    name_looked_up and name_has_long_label
+    domain_queried and name_has_long_label
     and (proc.name in (dig, drill, kdig, host, nslookup, getent, ping, ping6, busybox) or is_shell or dns.name contains anyof ('=', '+'))
-  output: Data in a DNS name | name=%dns.name type=%dns.type user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
+  output: Encoded data in a DNS query | name=%dns.name type=%dns.type user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
   priority: NOTICE
   tags: [host, container, network, mitre_exfiltration, T1048.003]
   examples:
@@ -112,17 +114,17 @@
       - {evt.type: dns_query, dns.name: 726f6f743a783a303a303a726f6f74.cdn.example, dns.domain: cdn.example, proc.name: java}
       - {evt.type: dns_query, dns.name: www.example.org, dns.domain: example.org, proc.name: dig}
 
-- rule: Unexpected DNS server asked
+- rule: Unexpected DNS server queried
   desc: >
-    A program in a temporary directory, or a child of a web server, asked a server that is not a resolver of this host or
-    container. Malware does so to avoid the filters and the logs of these resolvers.
-    False positives: applications that check DNS records. Add them to expected_lookup, or their servers to the setting
-    dns.resolvers.
-    What to do: check the program, and what it has connected to afterwards.
+    A program in a temporary directory, or a web server's child process, queried a DNS server that isn't a configured
+    resolver for this host or container. Malware does this to bypass DNS filtering and logging.
+    False positives: applications that check DNS records. Add them to expected_lookup, or add their servers to the
+    dns.resolvers setting.
+    What to do: investigate the program and the connections that it made afterward.
   condition: >
-    name_looked_up and dns.server.is_configured = false
-    and (proc.exepath pmatch (scratch_directories) or is_helper_of_web_server)
-  output: Unexpected DNS server asked | server=%dns.server domain=%dns.domain user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
+    domain_queried and dns.server.is_configured = false
+    and (proc.exepath pmatch (temp_directories) or is_web_server_helper)
+  output: Unexpected DNS server queried | server=%dns.server domain=%dns.domain user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
   priority: NOTICE
   tags: [host, container, network, mitre_command_and_control, T1071.004]
   examples:
@@ -134,14 +136,14 @@
 
 - correlation: DNS tunnel
   desc: >
-    Within a minute, one process tree asked for 30 different names with long labels below one domain. This is how files
-    and remote shells pass through DNS.
-    False positives: scanners that look up hashes of files or mails in DNS. Add their domain to domains_with_identifiers.
-    What to do: block the domain in your resolvers, and find the process.
+    Within a minute, one process tree queried 30 distinct names with long labels under the same domain. This is how
+    files and remote shells are tunneled over DNS.
+    False positives: scanners that look up file or email hashes over DNS. Add their domains to long_label_domains.
+    What to do: block the domain on your resolvers, and track down the process.
   within: 1m
   by: [proc.tree, dns.domain]
   steps:
-    - condition: name_looked_up and name_has_long_label
+    - condition: domain_queried and name_has_long_label
       count: 30
       distinct: [dns.name]
   output: DNS tunnel | domain=%dns.domain names=%correlation.count user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name exe=%proc.exepath pid=%proc.pid parent=%proc.pname gparent=%proc.aname[2]

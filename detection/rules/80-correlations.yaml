@@ -1,30 +1,31 @@
-# Attacks that no single event shows: sequences and thresholds.
+# Sequences and thresholds, for attacks that can't be detected from a single event.
 
 - macro: is_downloader
   condition: (proc.name in (download_tools) or (proc.name = busybox and proc.args[0] in (download_tools)))
 
-- macro: is_improvised_relay
-  condition: (proc.name in (relay_tools) or proc.exepath pmatch (scratch_directories))
+- macro: is_ad_hoc_relay
+  condition: (proc.name in (relay_tools) or proc.exepath pmatch (temp_directories))
 
 - macro: upload_started
   condition: >
     (program_started and ((proc.name in (curl, wget) and proc.args regex '(.* )?(-[a-zA-Z]*T|--upload-file|--post-file|--body-file|[^ ]*@[-/.]|(-[a-zA-Z]*[dF]|--data[a-z-]*|--form|--json) ?([^ =]*=)?[@<]).*')
                           or (proc.name in (relay_tools) and proc.stdin.type in (pipe, file) and not proc.stdin.name startswith /dev/)))
 
-- correlation: Downloaded file run
+- correlation: Downloaded file executed
   desc: >
-    A file that a transfer tool had written was started, under any name. This is how most malware gets onto a host.
-    Scripts count here only in temporary directories, and not if a shell reads them from its input or with `source`.
-    False positives: installers that people download and run.
-    What to do: find the address in the command line of the first step, and copy the file.
+    A file written by a download tool was executed, possibly under a different name. This is how most malware gets onto
+    a host. This rule covers scripts only in temporary directories, and not when a shell reads them from stdin or with
+    `source`.
+    False positives: users downloading and running installers.
+    What to do: get the URL from the download command, and save a copy of the file.
   within: 10m
   by: [fs.key]
   steps:
-    - condition: file_opened_to_write and is_downloader
+    - condition: file_opened_for_writing and is_downloader
     - condition: >
-        (program_started or (file_opened_to_read and fd.name pmatch (scratch_directories) and proc.script exists and fd.name = val(proc.script)))
-        and not run_by_administration and not run_by_image_builder
-  output: Downloaded file run | file=%step1.fd.name download=%step1.proc.cmdline user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
+        (program_started or (file_opened_for_reading and fd.name pmatch (temp_directories) and proc.script exists and fd.name = val(proc.script)))
+        and not run_by_trusted_automation and not run_by_image_builder
+  output: Downloaded file executed | file=%step1.fd.name download=%step1.proc.cmdline user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
   priority: ERROR
   tags: [host, container, process, mitre_execution, mitre_command_and_control, T1105, T1204.002]
   examples:
@@ -41,20 +42,21 @@
       - - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, fs.key: a, proc.name: curl}
         - {evt.type: openat, evt.is_open_read: true, fd.typechar: f, fs.key: a, fd.name: /tmp/data, proc.script: /srv/job.py}
 
-- correlation: Downloaded script run
+- correlation: Downloaded script executed
   desc: >
-    A script that a transfer tool had written outside of the temporary directories was started under the same name.
-    False positives: installers that people download and run.
-    What to do: find the address in the command line of the first step, and read the script.
+    A download tool saved a script outside the temporary directories, and the script was then executed from the same
+    path.
+    False positives: users downloading and running installers.
+    What to do: get the URL from the download command, and read the script.
   within: 10m
   steps:
-    - condition: file_opened_to_write and is_downloader
+    - condition: file_opened_for_writing and is_downloader
       by: [container.id, fd.name]
     - condition: >
-        program_started and proc.script exists and not proc.script pmatch (scratch_directories)
-        and not run_by_administration and not run_by_image_builder
+        program_started and proc.script exists and not proc.script pmatch (temp_directories)
+        and not run_by_trusted_automation and not run_by_image_builder
       by: [container.id, proc.script]
-  output: Downloaded script run | file=%proc.script download=%step1.proc.cmdline user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
+  output: Downloaded script executed | file=%proc.script download=%step1.proc.cmdline user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
   priority: WARNING
   tags: [host, container, process, mitre_execution, mitre_command_and_control, T1105, T1059.004]
   examples:
@@ -65,24 +67,24 @@
       - - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, container.id: host, fd.name: /root/i.sh, proc.name: wget}
         - {evt.type: execve, container.id: host, proc.script: /root/own.sh}
 
-# The shell opens the file, so only its name connects it with the download.
+# The shell opens the file, so only the path ties it to the download.
 - macro: download_redirected
   condition: (program_started and is_downloader and proc.stdout.type = file and not proc.stdout.name in (/dev/null, /dev/tty))
 
-- correlation: Redirected download run
+- correlation: Redirected download executed
   desc: >
-    The output of a transfer tool was redirected to a file, which was then started under the same name.
-    False positives: installers that people download and run.
-    What to do: find the address in the command line of the first step, and copy the file.
+    A download tool's output was redirected to a file, which was then executed from the same path.
+    False positives: users downloading and running installers.
+    What to do: get the URL from the download command, and save a copy of the file.
   within: 10m
   steps:
     - condition: download_redirected
       by: [container.id, proc.stdout.name]
     - condition: >
         program_started
-        and not run_by_administration and not run_by_image_builder
+        and not run_by_trusted_automation and not run_by_image_builder
       by: [container.id, proc.exepath]
-  output: Redirected download run | file=%proc.exepath download=%step1.proc.cmdline user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
+  output: Redirected download executed | file=%proc.exepath download=%step1.proc.cmdline user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
   priority: ERROR
   tags: [host, container, process, mitre_execution, mitre_command_and_control, T1105]
   examples:
@@ -93,20 +95,20 @@
       - - {evt.type: execve, proc.name: curl, container.id: host, proc.stdout.type: file, proc.stdout.name: /tmp/a}
         - {evt.type: execve, container.id: host, proc.exepath: /tmp/b}
 
-- correlation: Redirected download run as a script
+- correlation: Redirected download executed as a script
   desc: >
-    The output of a transfer tool was redirected to a file, which was then run by an interpreter under the same name.
-    False positives: installers that people download and run.
-    What to do: find the address in the command line of the first step, and copy the file.
+    A download tool's output was redirected to a file, which an interpreter then ran from the same path.
+    False positives: users downloading and running installers.
+    What to do: get the URL from the download command, and save a copy of the file.
   within: 10m
   steps:
     - condition: download_redirected
       by: [container.id, proc.stdout.name]
     - condition: >
         program_started and proc.script exists
-        and not run_by_administration and not run_by_image_builder
+        and not run_by_trusted_automation and not run_by_image_builder
       by: [container.id, proc.script]
-  output: Redirected download run as a script | file=%proc.script download=%step1.proc.cmdline user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
+  output: Redirected download executed as a script | file=%proc.script download=%step1.proc.cmdline user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
   priority: WARNING
   tags: [host, container, process, mitre_execution, mitre_command_and_control, T1105]
   examples:
@@ -117,26 +119,26 @@
       - - {evt.type: execve, proc.name: curl, container.id: host, proc.stdout.type: file, proc.stdout.name: /tmp/a}
         - {evt.type: execve, container.id: host, proc.script: /tmp/b}
 
-# sudo passes its input on, but through a pipe of its own if it has a terminal.
-- macro: pipe_is_run
+# sudo forwards its stdin, but uses its own pipe when it has a terminal.
+- macro: piped_code_executed
   condition: >
     (program_started and proc.stdin.type = pipe
-     and (runs_its_input or (runs_code_of_its_arguments and proc.args regex '.*(exec|eval)[ (][^;]*(stdin|STDIN).*')
+     and (runs_code_from_stdin or (runs_inline_code and proc.args regex '.*(exec|eval)[ (][^;]*(stdin|STDIN).*')
           or (proc.name = xargs and proc.args endswith 'sh -c')
           or (proc.name = sudo and proc.args regex '(-u [^ ]+ |-[^ ]+ )*([^ ]*/)?(ba|da|z)?sh( -s?( .*)?)?')))
 
 - correlation: Download piped into a shell
   desc: >
-    A transfer tool wrote to a pipe from which a shell or an interpreter took its commands. Nobody has stored or
-    verified them. Malware is often installed in this way, but also some software.
-    False positives: people who follow installation instructions.
-    What to do: download the file in an isolated environment and check its content.
+    A download was piped straight into a shell or interpreter without being saved or verified. Malware is often
+    installed this way, but so is some legitimate software.
+    False positives: users following installation instructions.
+    What to do: download the file in an isolated environment and inspect it.
   within: 1m
   ordered: false
   steps:
     - condition: program_started and is_downloader and proc.stdout.type = pipe
       by: [proc.stdout.name]
-    - condition: pipe_is_run and not run_by_administration and not run_by_image_builder
+    - condition: piped_code_executed and not run_by_trusted_automation and not run_by_image_builder
       by: [proc.stdin.name]
   output: Download piped into a shell | download=%step1.proc.cmdline shell=%step2.proc.cmdline user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid parent=%proc.pname gparent=%proc.aname[2]
   priority: WARNING
@@ -151,19 +153,21 @@
       - - {evt.type: execve, proc.name: curl, proc.stdout.type: pipe, proc.stdout.name: a}
         - {evt.type: execve, proc.name: sh, proc.args: '', proc.stdin.type: pipe, proc.stdin.name: b}
 
-# In `bash <(curl URL)`, the pipe is no standard stream of the shell. So only the common parent connects both programs.
-- correlation: Download run through a substitution
+# In `bash <(curl URL)`, the pipe isn't one of the shell's standard streams, so only the shared parent ties the two
+# processes together.
+- correlation: Download executed via process substitution
   desc: >
-    A transfer tool wrote to a pipe, while a shell or an interpreter with the same parent ran a pipe as its script.
-    False positives: people who follow installation instructions.
-    What to do: download the file in an isolated environment and check its content.
+    A download tool wrote to a pipe while a shell or interpreter with the same parent ran a script from a pipe, as in
+    `bash <(curl URL)`.
+    False positives: users following installation instructions.
+    What to do: download the file in an isolated environment and inspect it.
   within: 2s
   ordered: false
   by: [proc.pkey]
   steps:
     - condition: program_started and is_downloader and proc.stdout.type = pipe
-    - condition: program_started and (is_shell or is_interpreter) and proc.args[0] startswith /dev/fd/ and not run_by_administration and not run_by_image_builder
-  output: Download run through a substitution | download=%step1.proc.cmdline user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid parent=%proc.pname gparent=%proc.aname[2]
+    - condition: program_started and (is_shell or is_interpreter) and proc.args[0] startswith /dev/fd/ and not run_by_trusted_automation and not run_by_image_builder
+  output: Download executed via process substitution | download=%step1.proc.cmdline user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid parent=%proc.pname gparent=%proc.aname[2]
   priority: WARNING
   tags: [host, container, process, mitre_execution, mitre_command_and_control, T1105, T1059.004]
   examples:
@@ -182,16 +186,16 @@
 
 - correlation: Decoded text piped into a shell
   desc: >
-    A decoder such as base64 wrote to a pipe from which a shell or an interpreter took its commands. Attackers encode
-    commands to hide them from logs and filters.
-    False positives: tools that encode a script to avoid quoting.
-    What to do: decode the text from the command line of the parent, and check what the shell has started.
+    The output of a decoder such as base64 was piped into a shell or interpreter. Attackers encode commands to hide them
+    from logs and filters.
+    False positives: tools that encode a script to avoid quoting problems.
+    What to do: decode the text in the parent's command line, and check what the shell ran.
   within: 1m
   ordered: false
   steps:
     - condition: decoder_started and proc.stdout.type = pipe
       by: [proc.stdout.name]
-    - condition: pipe_is_run and not run_by_administration and not run_by_image_builder
+    - condition: piped_code_executed and not run_by_trusted_automation and not run_by_image_builder
       by: [proc.stdin.name]
   output: Decoded text piped into a shell | decoder=%step1.proc.cmdline shell=%step2.proc.cmdline user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid parent=%proc.pname gparent=%proc.aname[2]
   priority: WARNING
@@ -204,19 +208,19 @@
       - - {evt.type: execve, proc.name: sh, proc.args: -c tar x, proc.stdin.type: pipe, proc.stdin.name: a}
         - {evt.type: execve, proc.name: base64, proc.args: -d, proc.stdout.type: pipe, proc.stdout.name: a}
 
-- correlation: Decoded file run
+- correlation: Decoded file executed
   desc: >
-    The output of a decoder such as base64 was redirected to a file, which was then started. Attackers bring programs
-    onto a host as text in this way.
+    The output of a decoder such as base64 was redirected to a file, which was then executed. Attackers use this to
+    smuggle programs onto a host as text.
     False positives: self-extracting installers.
-    What to do: copy the file, and find out where the encoded text came from.
+    What to do: save a copy of the file, and find out where the encoded text came from.
   within: 10m
   steps:
     - condition: decoder_started and not proc.name in (gzip, xz, bzip2) and proc.stdout.type = file and not proc.stdout.name in (/dev/null, /dev/tty)
       by: [container.id, proc.stdout.name]
-    - condition: program_started and not run_by_administration and not run_by_image_builder
+    - condition: program_started and not run_by_trusted_automation and not run_by_image_builder
       by: [container.id, proc.program]
-  output: Decoded file run | file=%proc.program decoder=%step1.proc.cmdline user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
+  output: Decoded file executed | file=%proc.program decoder=%step1.proc.cmdline user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
   priority: WARNING
   tags: [host, container, process, mitre_defense_evasion, mitre_execution, T1140, T1027]
   examples:
@@ -227,24 +231,25 @@
       - - {evt.type: execve, proc.name: base64, proc.args: -d, container.id: host, proc.stdout.type: file, proc.stdout.name: /tmp/a}
         - {evt.type: execve, container.id: host, proc.program: /tmp/b}
 
-# Remembering each file that an interpreter writes would fill the memory of correlations. So the process connects the steps.
-- correlation: Script run after a download by an interpreter
+# The steps are joined by process, because tracking every file that an interpreter writes would exhaust the correlation
+# memory budget.
+- correlation: Script dropped and executed by an interpreter
   desc: >
-    An interpreter connected to a public address, created a file, and within seconds had a shell run a script that is
-    not installed. Droppers in Python and Perl work like this.
+    Within seconds, an interpreter connected to a public address, created a file, and launched a shell script from
+    outside the system directories. This is typical of Python and Perl droppers.
     False positives: installers and build tools.
-    What to do: compare the created file with the script, and read the script.
+    What to do: read the script, and check whether it's the file that was created.
   within: 10s
   steps:
     - condition: connection_opened and is_interpreter and not fd.sport = 53 and not fd.snet in (private_networks)
       by: [proc.key]
-    - condition: file_opened_to_write and evt.is_open_create = true and is_interpreter and not fd.name contains /__pycache__/
+    - condition: file_opened_for_writing and evt.is_open_create = true and is_interpreter and not fd.name contains /__pycache__/
       by: [proc.key]
     - condition: >
         program_started and basename(proc.exepath) in (shells) and proc.script exists and not proc.script pmatch (system_program_directories, /etc)
-        and not run_by_administration and not run_by_image_builder
+        and not run_by_trusted_automation and not run_by_image_builder
       by: [proc.akey]
-  output: Script run after a download by an interpreter | script=%proc.script created=%step2.fd.name server=%step1.fd.sip client=%step1.proc.cmdline user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
+  output: Script dropped and executed by an interpreter | script=%proc.script created=%step2.fd.name server=%step1.fd.sip client=%step1.proc.cmdline user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
   priority: NOTICE
   tags: [host, container, network, process, mitre_execution, mitre_command_and_control, T1105, T1059.006]
   examples:
@@ -256,22 +261,22 @@
       - - {evt.type: connect, evt.rawres: 0, fd.typechar: '4', fd.snet: 203.0.113.9, proc.name: python3, proc.key: a}
         - {evt.type: execve, proc.exepath: /usr/bin/dash, proc.script: /root/p, proc.akey: [b, a]}
 
-- correlation: Several kinds of credentials read
+- correlation: Multiple credential stores read
   desc: >
-    One script, or one program outside the system directories, read personal keys or credentials from two different
-    directories. A client needs only its own kind; a credential stealer takes all.
-    False positives: deployment tools that use several clouds.
-    What to do: check whether the process has uploaded data. If in doubt, rotate the credentials.
+    A single script, or a program outside the system directories, read user keys or credentials from two different
+    directories. A legitimate client needs only its own credentials, but a credential stealer takes them all.
+    False positives: multicloud deployment tools.
+    What to do: check whether the process uploaded any data. If in doubt, rotate the credentials.
   within: 1m
   by: [proc.key]
   steps:
     - condition: >
-        file_opened_to_read and personal_secret and not fd.name endswith .pub and not fd.name endswith /.netrc
+        file_opened_for_reading and user_credential_file and not fd.name endswith .pub and not fd.name endswith /.netrc
         and (is_interpreter or not run_from_system_directory)
-        and not run_by_administration and not is_backup_or_audit
+        and not run_by_trusted_automation and not is_backup_or_audit
       count: 2
       distinct: [fd.directory]
-  output: Several kinds of credentials read | file=%fd.name user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
+  output: Multiple credential stores read | file=%fd.name user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
   priority: WARNING
   tags: [host, container, filesystem, mitre_credential_access, mitre_collection, T1552.001, T1552.004, T1119]
   examples:
@@ -282,21 +287,21 @@
       - - {evt.type: openat, evt.is_open_read: true, fd.typechar: f, fd.name: /root/.ssh/id_rsa, fd.directory: /root/.ssh, proc.name: python3, proc.key: a}
         - {evt.type: openat, evt.is_open_read: true, fd.typechar: f, fd.name: /root/.ssh/id_ecdsa, fd.directory: /root/.ssh, proc.name: python3, proc.key: a}
 
-- correlation: Shell after a connection
+- correlation: Shell started after an outbound connection
   desc: >
-    An interpreter made a connection, and then it or a descendant started a shell that reads its commands from its
-    input. This finds reverse shells that pass the data on themselves.
-    False positives: notebooks and editors with a terminal.
-    What to do: note the remote address, and look at what the shell has started.
+    An interpreter opened a network connection, and then it or a descendant started a shell that reads commands from
+    stdin. This detects reverse shells that relay the traffic themselves.
+    False positives: notebooks and editors with a built-in terminal.
+    What to do: note the remote address, and check what the shell ran.
   within: 5s
   steps:
     - condition: connection_opened and is_interpreter and not fd.sport = 53
       by: [proc.key]
     - condition: >
         program_started and is_shell and (proc.args in (shells) or proc.args regex '((-[ilps]+|--norc|--noprofile|--login)( |$))*')
-        and not run_by_administration and not run_by_image_builder
+        and not run_by_trusted_automation and not run_by_image_builder
       by: [proc.akey]
-  output: Shell after a connection | server=%step1.fd.sip port=%step1.fd.sport client=%step1.proc.cmdline user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
+  output: Shell started after an outbound connection | server=%step1.fd.sip port=%step1.fd.sport client=%step1.proc.cmdline user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
   priority: WARNING
   tags: [host, container, network, process, mitre_execution, mitre_command_and_control, T1059.006, T1095]
   examples:
@@ -317,9 +322,10 @@
 
 - correlation: Port scan
   desc: >
-    The processes of one tree tried 100 ports of one address within a minute. Scans with raw sockets are not seen.
-    False positives: vulnerability scanners, and clients of passive FTP.
-    What to do: check who has started the process, and what the target has open.
+    One process tree tried to connect to 100 ports on the same address within a minute. Scans that use raw sockets
+    aren't detected.
+    False positives: vulnerability scanners and passive FTP clients.
+    What to do: find out who started the process and which ports are open on the target.
   within: 1m
   by: [proc.tree, fd.sip]
   steps:
@@ -340,24 +346,24 @@
 - macro: expected_host_scanner
   condition: (never_true)
 
-- correlation: Scan for hosts
+- correlation: Port sweep
   desc: >
-    New processes of one tree tried the same port of 100 addresses within a minute. Public addresses count only for the
-    ports that worms attack, such as that of SSH.
-    False positives: monitoring systems after their start, and tools that run a command on all hosts. Add them to
+    Recently started processes in one process tree tried to connect to the same port on 100 addresses within a minute.
+    Public addresses count only for ports that worms target, such as SSH.
+    False positives: monitoring systems that have just started, and tools that run a command on every host. Add them to
     expected_host_scanner.
-    What to do: check who has started the process, and the logins on the hosts that have this port open.
+    What to do: find out who started the process, and review the logins on hosts that have this port open.
   within: 1m
   by: [proc.tree, fd.sport]
   steps:
     - condition: >
         evt.type = connect and fd.typechar in ('4', '6') and proc.duration < 120000000000
         and (fd.snet in (private_networks) or fd.sport in (22, 23, 445, 2375, 3389, 5900, 6379))
-        and not run_by_administration and not proc.aprogram pmatch (configuration_manager_programs)
+        and not run_by_trusted_automation and not proc.aprogram pmatch (configuration_manager_programs)
         and not expected_host_scanner
       count: 100
       distinct: [fd.sip]
-  output: Scan for hosts | port=%fd.sport hosts=%correlation.count user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name exe=%proc.exepath pid=%proc.pid parent=%proc.pname gparent=%proc.aname[2]
+  output: Port sweep | port=%fd.sport hosts=%correlation.count user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name exe=%proc.exepath pid=%proc.pid parent=%proc.pname gparent=%proc.aname[2]
   priority: NOTICE
   tags: [host, container, network, mitre_discovery, T1018]
   examples:
@@ -368,13 +374,13 @@
 
 - correlation: Ping sweep
   desc: >
-    In one process tree, ping was started for 30 different targets within a minute.
+    One process tree ran ping against 30 different targets within a minute.
     False positives: monitoring scripts. Add them to expected_host_scanner.
-    What to do: check who has started the script, and what it has connected to afterwards.
+    What to do: find out who started the script and what it connected to afterward.
   within: 1m
   by: [proc.tree]
   steps:
-    - condition: program_started and proc.name in (ping, ping6, arping) and not run_by_administration and not expected_host_scanner
+    - condition: program_started and proc.name in (ping, ping6, arping) and not run_by_trusted_automation and not expected_host_scanner
       count: 30
       distinct: [proc.args]
   output: Ping sweep | targets=%correlation.count user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid parent=%proc.pname gparent=%proc.aname[2]
@@ -388,16 +394,16 @@
 
 - correlation: Connections relayed by unexpected program
   desc: >
-    A relay tool or a program in a temporary directory listened on a port, and then connected to another host. Attackers
-    use such proxies to reach further networks.
-    False positives: port forwarding by administrators.
-    What to do: find the clients of the port, and what they have reached.
+    A relay tool, or a program in a temporary directory, listened on a port and then connected to another host.
+    Attackers use proxies like this to pivot into other networks.
+    False positives: administrators forwarding a port.
+    What to do: find out who connected to the port and what they reached through it.
   within: 1h
   by: [proc.tree, proc.exepath]
   steps:
-    - condition: evt.type = listen and succeeded and fd.typechar in ('4', '6') and is_improvised_relay
+    - condition: evt.type = listen and succeeded and fd.typechar in ('4', '6') and is_ad_hoc_relay
     - condition: >
-        connection_opened and is_improvised_relay and not fd.sip in ("127.0.0.1", "::1") and not fd.sport = 53
+        connection_opened and is_ad_hoc_relay and not fd.sip in ("127.0.0.1", "::1") and not fd.sport = 53
   output: Connections relayed by unexpected program | listener=%step1.fd.name connection=%fd.name user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
   priority: NOTICE
   tags: [host, container, network, mitre_command_and_control, T1090]
@@ -409,21 +415,21 @@
       - - {evt.type: listen, fd.typechar: '4', proc.tree: a, proc.exepath: /tmp/p}
         - {evt.type: connect, evt.rawres: 0, fd.typechar: '4', fd.sip: 127.0.0.1, proc.tree: a, proc.exepath: /tmp/p}
 
-- correlation: Several discovery commands
+- correlation: Multiple discovery commands
   desc: >
-    Five different commands that describe the system were run within a minute by a service account or in a container.
-    Attackers first find out where they are.
-    False positives: people who debug a container, and support scripts.
-    What to do: find the first process of the tree: it is a login, or the program that was exploited.
+    Five different system discovery commands were run within a minute, either by a service account or in a container.
+    Attackers run these to get their bearings after breaking in.
+    False positives: support scripts, and engineers debugging a container.
+    What to do: find the root of the process tree, which is either a login session or the exploited program.
   within: 1m
   by: [proc.tree]
   steps:
     - condition: >
         program_started and proc.name in (discovery_commands) and (is_service_account or in_container)
-        and not run_by_administration and not run_by_image_builder and not container_is_starting
+        and not run_by_trusted_automation and not run_by_image_builder and not container_is_starting
       count: 5
       distinct: [proc.name]
-  output: Several discovery commands | commands=%correlation.count user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid parent=%proc.pname gparent=%proc.aname[2]
+  output: Multiple discovery commands | commands=%correlation.count user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid parent=%proc.pname gparent=%proc.aname[2]
   priority: WARNING
   tags: [host, container, process, mitre_discovery, T1082, T1033, T1057, T1016, T1518, T1613, T1049, T1087.001, T1069.001]
   examples:
@@ -445,21 +451,22 @@
         - {evt.type: execve, proc.tree: a, user.name: ann, proc.name: ip}
         - {evt.type: execve, proc.tree: a, user.name: ann, proc.name: dpkg-query}
 
-- correlation: Passwords guessed
+- correlation: Local password guessing
   desc: >
-    Within two minutes, su or login failed four times, or sudo was given a password on its input four times.
+    There were four password attempts within two minutes, each either a failed su or login, or a sudo command that reads
+    its password from stdin.
     False positives: scripts that pipe a password into sudo.
-    What to do: find the process that starts them, and check whether an attempt has succeeded.
+    What to do: find the process making the attempts, and check whether any succeeded.
   within: 2m
   by: [container.id, user.loginuid]
   steps:
     - condition: >
-        ((file_opened_to_write and fd.name = /var/log/btmp and proc.name in (su, login))
+        ((file_opened_for_writing and fd.name = /var/log/btmp and proc.name in (su, login))
           or (program_started and proc.name = sudo and proc.args regex '(-[ugp] [^ ]+ |-[^ ]+ )*(-[a-zA-Z]*S[a-zA-Z]*|--stdin)( .*)?'
               and not proc.args startswith '-H -S -n '))
-        and not run_by_administration
+        and not run_by_trusted_automation
       count: 4
-  output: Passwords guessed | attempts=%correlation.count user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name exe=%proc.exepath pid=%proc.pid parent=%proc.pname gparent=%proc.aname[2]
+  output: Local password guessing | attempts=%correlation.count user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name exe=%proc.exepath pid=%proc.pid parent=%proc.pname gparent=%proc.aname[2]
   priority: WARNING
   tags: [host, container, users, mitre_credential_access, T1110.001]
   examples:
@@ -469,19 +476,19 @@
     quiet:
       - - {evt.type: execve, proc.name: sudo, proc.args: 'ls -S', repeat: 4, container.id: host, user.loginuid: 1000}
 
-- correlation: Logins tried with many passwords
+- correlation: Outbound SSH password guessing
   desc: >
-    Within two minutes, sshpass was started with five different passwords. Attackers try lists of known
-    credentials in this way.
-    False positives: scripts that log in to devices with their own passwords.
-    What to do: check the targets in the command lines for a login that has succeeded.
+    sshpass was run with five different passwords within two minutes. Attackers use it to work through lists of known
+    credentials.
+    False positives: scripts that log in to devices that each have a different password.
+    What to do: check the hosts named in the command lines for successful logins.
   within: 2m
   by: [proc.tree]
   steps:
-    - condition: program_started and proc.name = sshpass and proc.args[0] startswith -p and not run_by_administration
+    - condition: program_started and proc.name = sshpass and proc.args[0] startswith -p and not run_by_trusted_automation
       count: 5
       distinct: ['proc.args[0]', 'proc.args[1]']
-  output: Logins tried with many passwords | attempts=%correlation.count user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid parent=%proc.pname gparent=%proc.aname[2]
+  output: Outbound SSH password guessing | attempts=%correlation.count user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid parent=%proc.pname gparent=%proc.aname[2]
   priority: WARNING
   tags: [host, container, network, mitre_credential_access, T1110.001, T1110.004]
   examples:
@@ -490,22 +497,22 @@
     quiet:
       - - {repeat: 5, evt.type: execve, proc.name: sshpass, 'proc.args[0]': -p, 'proc.args[1]': word, proc.tree: a}
 
-- correlation: Many files given a new suffix
+- correlation: Mass file extension change
   desc: >
-    The processes of one tree added a suffix to the names of 200 files within a minute. Ransomware marks in this way
-    what it has encrypted.
-    False positives: batch conversions, and programs that keep a copy of each file that they change.
-    What to do: stop the process at once, and look at the content of a renamed file.
+    One process tree appended an extension to 200 file names within a minute. Ransomware does this to mark the files
+    that it has encrypted.
+    False positives: batch conversions, and programs that keep a copy of every file they modify.
+    What to do: stop the process immediately, and inspect one of the renamed files.
   within: 1m
   by: [proc.tree]
   steps:
     - condition: >
         file_renamed and fs.path.written startswith concat(fs.path.removed, '.')
         and not fs.path.written regex '.*[.]([0-9]+|bak|orig|old|tmp|deleted|done|processed)'
-        and not run_by_administration and not run_by_image_builder and not is_container_runtime
+        and not run_by_trusted_automation and not run_by_image_builder and not is_container_runtime
       count: 200
       distinct: [fs.path.removed]
-  output: Many files given a new suffix | files=%correlation.count user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name exe=%proc.exepath pid=%proc.pid parent=%proc.pname gparent=%proc.aname[2]
+  output: Mass file extension change | files=%correlation.count user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name exe=%proc.exepath pid=%proc.pid parent=%proc.pname gparent=%proc.aname[2]
   priority: ERROR
   tags: [host, container, filesystem, mitre_impact, T1486]
   examples:
@@ -515,12 +522,13 @@
       - - {repeat: 200, evt.type: rename, proc.tree: a, fs.path.removed: /srv/$n/a.pdf.part, fs.path.written: /srv/$n/a.pdf}
       - - {repeat: 200, evt.type: rename, proc.tree: a, fs.path.removed: /var/log/$n.log, fs.path.written: /var/log/$n.log.1}
 
-- correlation: Many files encrypted
+- correlation: Mass file encryption
   desc: >
-    The processes of one tree started OpenSSL or GnuPG to encrypt 20 different files within a minute. Ransomware that is
-    a shell script works in this way.
-    False positives: backups that encrypt each file by itself. Declare them as backup jobs, or add an exception.
-    What to do: stop the process tree at once. The command line or a parent process may still have the key.
+    One process tree ran OpenSSL or GnuPG to encrypt 20 different files within a minute. This is typical of shell script
+    ransomware.
+    False positives: backups that encrypt files individually. Declare them as backup jobs, or add an exception.
+    What to do: stop the process tree immediately. You may still be able to recover the key from the command line or a
+    parent process.
   within: 1m
   by: [proc.tree]
   steps:
@@ -528,10 +536,10 @@
         program_started
         and ((proc.name = openssl and proc.args regex '(enc|aes[-a-z0-9]*|chacha20) (.* )?-in .*' and not proc.args regex '.* -d( .*)?')
              or (proc.name = gpg and proc.args regex '(.* )?(-[ce]|--symmetric|--encrypt) .*'))
-        and not run_by_administration and not is_backup_or_audit
+        and not run_by_trusted_automation and not is_backup_or_audit
       count: 20
       distinct: [proc.args]
-  output: Many files encrypted | files=%correlation.count user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
+  output: Mass file encryption | files=%correlation.count user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
   priority: WARNING
   tags: [host, container, process, mitre_impact, T1486]
   examples:
@@ -540,24 +548,24 @@
     quiet:
       - - {repeat: 20, evt.type: execve, proc.tree: a, proc.name: openssl, proc.args: enc -d -aes256 -in /srv/$n.enc}
 
-- correlation: Program written, run and deleted
+- correlation: Program dropped, executed and deleted
   desc: >
-    A script or a transfer tool wrote a binary into a temporary directory, which was started and then deleted. Malware
-    does that so that no file can be examined.
+    A script or download tool wrote a binary to a temporary directory, and the binary was then executed and deleted.
+    Malware does this to leave nothing behind for analysis.
     False positives: self-extracting installers.
-    What to do: if the process still runs, copy /proc/PID/exe.
+    What to do: if the process is still running, save a copy of /proc/PID/exe.
   within: 10m
   steps:
-    - condition: file_opened_to_write and fd.name pmatch (scratch_directories) and (is_shell or is_interpreter or is_downloader or proc.name in (dd, tee, openssl))
+    - condition: file_opened_for_writing and fd.name pmatch (temp_directories) and (is_shell or is_interpreter or is_downloader or proc.name in (dd, tee, openssl))
       by: [container.id, fd.name]
     - condition: >
-        program_started and proc.exepath pmatch (scratch_directories)
-        and not run_by_administration and not run_by_image_builder
+        program_started and proc.exepath pmatch (temp_directories)
+        and not run_by_trusted_automation and not run_by_image_builder
       by: [container.id, proc.exepath]
     - condition: >
-        file_removed and fs.path.removed pmatch (scratch_directories)
+        file_removed and fs.path.removed pmatch (temp_directories)
       by: [container.id, fs.path.removed]
-  output: Program written, run and deleted | file=%fs.path.removed writer=%step1.proc.cmdline run=%step2.proc.cmdline user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
+  output: Program dropped, executed and deleted | file=%fs.path.removed writer=%step1.proc.cmdline run=%step2.proc.cmdline user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
   priority: WARNING
   tags: [host, container, filesystem, process, mitre_defense_evasion, T1070.004]
   examples:
@@ -570,21 +578,21 @@
         - {evt.type: execve, container.id: host, proc.exepath: /tmp/x}
         - {evt.type: unlinkat, container.id: host, fs.path.removed: /tmp/x}
 
-- correlation: Several services stopped
+- correlation: Multiple services stopped
   desc: >
-    Five different commands stopped services within a minute. Ransomware frees the files of databases in this
-    way, and miners end their rivals and the monitoring. One command that names several services counts once.
+    Five different "systemctl stop" commands were run within a minute. Ransomware stops services to unlock database
+    files, and miners do it to shut down rivals and monitoring. A command that names multiple services counts once.
     False positives: maintenance scripts.
-    What to do: check which services are down, and what the process tree has done since.
+    What to do: check which services are down and what the process tree did next.
   within: 1m
   by: [proc.tree]
   steps:
     - condition: >
         program_started and proc.name = systemctl and proc.args regex '(-[^ ]+ )*stop .*'
-        and not run_by_administration and not run_by_image_builder
+        and not run_by_trusted_automation and not run_by_image_builder
       count: 5
       distinct: [proc.args]
-  output: Several services stopped | services=%correlation.count user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid parent=%proc.pname gparent=%proc.aname[2]
+  output: Multiple services stopped | services=%correlation.count user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid parent=%proc.pname gparent=%proc.aname[2]
   priority: NOTICE
   tags: [host, container, process, mitre_impact, T1489]
   examples:
@@ -596,20 +604,20 @@
       - - {evt.type: execve, proc.name: systemctl, proc.args: 'stop db$n', repeat: 3, proc.tree: a}
         - {evt.type: execve, proc.name: systemctl, proc.args: 'disable db$n', repeat: 3, proc.tree: a}
 
-- correlation: Several accounts removed or locked
+- correlation: Multiple accounts deleted or locked
   desc: >
-    Three accounts were deleted or locked within a minute. Attackers shut out those who could stop them.
-    False positives: scripts that remove the accounts of former staff.
-    What to do: check that the administrators can still log in, and restore the accounts.
+    Three accounts were deleted or locked within a minute. Attackers do this to lock out anyone who could stop them.
+    False positives: offboarding scripts.
+    What to do: confirm that administrators can still log in, and restore the accounts.
   within: 1m
   by: [proc.tree, proc.name]
   steps:
     - condition: >
         program_started and (proc.name = userdel or (proc.name in (passwd, usermod) and proc.args regex '(.* )?(-[lL]|--lock) .*' and not (proc.name = usermod and proc.args contains '-l ')))
-        and not run_by_administration and not run_by_image_builder
+        and not run_by_trusted_automation and not run_by_image_builder
       count: 3
       distinct: [proc.args]
-  output: Several accounts removed or locked | accounts=%correlation.count user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid parent=%proc.pname gparent=%proc.aname[2]
+  output: Multiple accounts deleted or locked | accounts=%correlation.count user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid parent=%proc.pname gparent=%proc.aname[2]
   priority: NOTICE
   tags: [host, container, users, mitre_impact, T1531]
   examples:
@@ -622,12 +630,12 @@
         - {evt.type: execve, proc.name: usermod, proc.args: '-L ann', proc.tree: a}
         - {evt.type: execve, proc.name: userdel, proc.args: ann, proc.tree: a}
 
-- correlation: Install script of a package uses the network
+- correlation: Network tool run by a package install script
   desc: >
-    While a package manager of a programming language installed packages, a script started a transfer or relay tool.
-    Malicious packages fetch their payload or send secrets in this way.
-    False positives: packages that download a prebuilt program.
-    What to do: find the package from the current directory, and check the address.
+    A script started a download or relay tool while a language package manager, such as npm or pip, was installing
+    packages. Malicious packages do this to fetch a payload or exfiltrate secrets.
+    False positives: packages that download a prebuilt binary.
+    What to do: identify the package from the working directory, and check the remote address.
   within: 30m
   steps:
     - condition: >
@@ -637,7 +645,7 @@
     - condition: >
         program_started and (is_downloader or proc.name in (relay_tools))
       by: [proc.akey]
-  output: Install script of a package uses the network | installation=%step1.proc.cmdline user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
+  output: Network tool run by a package install script | installation=%step1.proc.cmdline user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
   priority: WARNING
   tags: [host, container, process, mitre_initial_access, T1195.002, T1195.001]
   examples:
@@ -652,10 +660,10 @@
 
 - correlation: Archive of sensitive files uploaded
   desc: >
-    In one process tree, configuration, home directories, keys or a database were packed, and a file was sent to a web
-    server or over a raw connection. Both can also be the ends of a pipe.
-    False positives: backup scripts, and other archives that are written to these directories.
-    What to do: check the destination, and treat the secrets in the archive as known to its owner.
+    One process tree archived configuration files, home directories, keys or a database, and uploaded a file to a web
+    server or over a raw connection. The two commands may also be connected by a pipe.
+    False positives: backup scripts, and unrelated archives that are saved to these directories.
+    What to do: check the destination, and assume that whoever controls it has the secrets in the archive.
   within: 5m
   ordered: false
   by: [proc.tree]
@@ -667,7 +675,7 @@
              or (proc.name in (mysqldump, mariadb-dump, pg_dump, pg_dumpall, mongodump) and not is_backup_or_audit))
     - condition: >
         upload_started
-        and not run_by_administration
+        and not run_by_trusted_automation
   output: Archive of sensitive files uploaded | archive=%step1.proc.cmdline upload=%step2.proc.cmdline user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid parent=%proc.pname gparent=%proc.aname[2]
   priority: NOTICE
   tags: [host, container, network, mitre_exfiltration, mitre_collection, T1048, T1560.001]
@@ -688,10 +696,10 @@
 
 - correlation: Encoded or split file uploaded
   desc: >
-    In one process tree, a file was encoded as text or cut into parts, and data was sent to a web server or over a raw
-    connection. Attackers do that to pass filters and limits of size.
-    False positives: scripts that put a file into a request to an API.
-    What to do: check the destination, and treat the file as known to its owner.
+    One process tree encoded a file as text or split it into chunks, and uploaded data to a web server or over a raw
+    connection. Attackers do this to get past filters and size limits.
+    False positives: scripts that embed a file in an API request.
+    What to do: check the destination, and assume that whoever controls it has the file.
   within: 30s
   ordered: false
   by: [proc.tree]
@@ -702,7 +710,7 @@
         and not (proc.name != split and proc.args regex '(.* )?(-[a-z]*[dr][a-z]*|--decode)( .*)?')
     - condition: >
         upload_started
-        and not run_by_administration
+        and not run_by_trusted_automation
   output: Encoded or split file uploaded | preparation=%step1.proc.cmdline upload=%step2.proc.cmdline user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid parent=%proc.pname gparent=%proc.aname[2]
   priority: NOTICE
   tags: [host, container, network, mitre_exfiltration, mitre_command_and_control, T1030, T1132.001]

@@ -1,6 +1,6 @@
-# Rules for Kubernetes audit events: changes of permissions, and access to nodes. They are loaded only if
-# `kubernetes_audit` is configured. The audit policy must log the request objects of pods, roles and bindings (level
-# Request or RequestResponse). For other resources the level Metadata is sufficient.
+# Rules for Kubernetes audit events: permission changes and node access. They're loaded only if `kubernetes_audit` is
+# configured. The audit policy must log request objects for pods, roles and bindings (the Request or RequestResponse
+# level). The Metadata level is enough for other resources.
 
 - macro: audit_never_true
   condition: (jevt.rawtime = 0)
@@ -12,27 +12,28 @@
 - macro: audit_writes
   condition: (ka.verb in (create, update, patch))
 
-# Controllers of the cluster use these accounts. Their requests are the result of earlier requests by other users.
-- macro: audit_by_the_cluster
+# Kubernetes controllers and kubelets use these accounts. Their requests result from earlier requests by other users.
+- macro: audit_system_user
   condition: (ka.user.name startswith "system:serviceaccount:kube-system:" or ka.user.name startswith "system:node:")
 
 - macro: audit_pod
   condition: (ka.target.resource = pods and not ka.target.subresource exists)
 
-- macro: audit_secret_words
+- macro: audit_configmap_has_credentials
   condition: >
     (ka.req.configmap.obj icontains "password" or ka.req.configmap.obj icontains "passphrase"
     or ka.req.configmap.obj icontains "secret_access_key" or ka.req.configmap.obj icontains "private key")
 
-# Replace this macro to define pods that may be privileged.
+# Override this macro to allow specific privileged pods.
 - macro: audit_expected_privileged_pod
   condition: (audit_never_true)
 
 - rule: Privileged pod created
   desc: >
-    A user created a pod with a privileged container, or added one to a pod. It can take over the node with a single mount.
+    A user created a pod with a privileged container, or added one to an existing pod. A privileged container can take
+    over its node with a single mount.
     False positives: network and storage drivers. Add them to audit_expected_privileged_pod.
-    What to do: identify the user and the origin of the image. Delete the pod.
+    What to do: identify the user and where the image came from. Delete the pod.
   condition: >
     audit_succeeded
     and ((audit_pod and ka.verb = create and (ka.req.pod.containers.privileged intersects (true) or ka.req.pod.initContainers.privileged intersects (true)))
@@ -51,23 +52,23 @@
       - {ka.stage: ResponseComplete, ka.response.code: 403, ka.verb: create, ka.target.resource: pods, ka.req.pod.containers.privileged: ['true'], jevt.rawtime: 5}
       - {ka.stage: ResponseComplete, ka.response.code: 201, ka.verb: create, ka.target.resource: pods, ka.req.pod.containers.privileged: ['false'], jevt.rawtime: 5}
 
-- list: audit_node_paths
+- list: audit_sensitive_host_paths
   items: [/, /etc, /root, /proc, /var/lib/kubelet, /etc/kubernetes, /var/run/docker.sock, /run/containerd/containerd.sock]
 
-- macro: audit_expected_node_pod
+- macro: audit_expected_host_access_pod
   condition: (audit_never_true)
 
-- rule: Pod with access to its node created
+- rule: Pod created with host access
   desc: >
-    A user created a pod that uses namespaces of its node or mounts paths that control the node.
-    False positives: node agents, including this one. Add them to audit_expected_node_pod.
-    What to do: check the mounts, the user and the origin of the image. Delete the pod if it is not expected.
+    A user created a pod that shares host namespaces or mounts host paths that give it control of the node.
+    False positives: node agents, including Tiercel's. Add them to audit_expected_host_access_pod.
+    What to do: check the mounts, the user and where the image came from. If the pod is unexpected, delete it.
   condition: >
     audit_succeeded and audit_pod and ka.verb = create
     and (ka.req.pod.host_pid = true or ka.req.pod.host_ipc = true or ka.req.pod.host_network = true
-    or ka.req.pod.volumes.hostpath intersects (audit_node_paths))
-    and not audit_by_the_cluster and not audit_expected_node_pod
-  output: Pod with access to its node created | user=%ka.user.name pod=%ka.target.pod.name namespace=%ka.target.namespace pid=%ka.req.pod.host_pid ipc=%ka.req.pod.host_ipc network=%ka.req.pod.host_network paths=%ka.req.pod.volumes.hostpath images=%ka.req.pod.containers.image sources=%ka.sourceips
+    or ka.req.pod.volumes.hostpath intersects (audit_sensitive_host_paths))
+    and not audit_system_user and not audit_expected_host_access_pod
+  output: Pod created with host access | user=%ka.user.name pod=%ka.target.pod.name namespace=%ka.target.namespace pid=%ka.req.pod.host_pid ipc=%ka.req.pod.host_ipc network=%ka.req.pod.host_network paths=%ka.req.pod.volumes.hostpath images=%ka.req.pod.containers.image sources=%ka.sourceips
   priority: WARNING
   source: k8s_audit
   tags: [k8s, mitre_privilege_escalation, T1611]
@@ -83,9 +84,9 @@
 
 - rule: Command run in a pod
   desc: >
-    A user ran a command in a running pod or attached to it. The alert is sent when the session starts.
-    False positives: operators. Add them to audit_expected_shell.
-    What to do: check whether the user is on duty. The events of the node show which commands were run.
+    A user ran a command in a pod or attached to one. The alert fires when the session starts.
+    False positives: cluster administrators. Add them to audit_expected_shell.
+    What to do: check whether the user is on call. The node's events show which commands were run.
   condition: >
     ka.stage in (ResponseStarted, ResponseComplete) and ka.target.resource = pods
     and ka.target.subresource in (exec, attach, ephemeralcontainers) and ka.verb in (create, get, update, patch)
@@ -102,16 +103,16 @@
       - {ka.stage: ResponseComplete, ka.response.code: 101, ka.verb: create, ka.target.resource: pods, ka.target.subresource: exec, jevt.rawtime: 5}
       - {ka.stage: ResponseComplete, ka.response.code: 200, ka.verb: get, ka.target.resource: pods, ka.target.subresource: log, jevt.rawtime: 5}
 
-- rule: Role cluster-admin granted
+- rule: Cluster-admin role granted
   desc: >
-    A binding grants the role cluster-admin, which has all permissions in the cluster.
-    False positives: installers and operators with excessive permissions.
-    What to do: ask the user who created the binding. If it is not expected, delete it and check all requests of its
-    subjects.
+    A role binding grants the cluster-admin role, which has every permission in the cluster.
+    False positives: overprivileged installers and operators.
+    What to do: contact the user who created the binding. If it's unexpected, delete it and review every request made by
+    its subjects.
   condition: >
     audit_succeeded and audit_writes and ka.target.resource in (clusterrolebindings, rolebindings)
     and ka.req.binding.role = cluster-admin
-  output: Role cluster-admin granted | user=%ka.user.name binding=%ka.target.name subjects=%ka.req.binding.subjects verb=%ka.verb sources=%ka.sourceips
+  output: Cluster-admin role granted | user=%ka.user.name binding=%ka.target.name subjects=%ka.req.binding.subjects verb=%ka.verb sources=%ka.sourceips
   priority: CRITICAL
   source: k8s_audit
   tags: [k8s, mitre_persistence, mitre_privilege_escalation, T1098]
@@ -123,13 +124,13 @@
 
 - rule: Role with wildcard permissions created
   desc: >
-    A role was created that allows all verbs or all resources. Its subjects can obtain further permissions.
-    False positives: operators with excessive permissions.
+    A role was created or updated to allow all verbs or all resources. Anyone bound to it can escalate their privileges.
+    False positives: overprivileged operators.
     What to do: restrict the role to the permissions that it needs.
   condition: >
     audit_succeeded and audit_writes and ka.target.resource in (roles, clusterroles)
     and (ka.req.role.rules.verbs intersects ("*") or ka.req.role.rules.resources intersects ("*"))
-    and not audit_by_the_cluster
+    and not audit_system_user
   output: Role with wildcard permissions created | user=%ka.user.name role=%ka.target.name namespace=%ka.target.namespace rules=%ka.req.role.rules
   priority: WARNING
   source: k8s_audit
@@ -140,14 +141,13 @@
     quiet:
       - {ka.stage: ResponseComplete, ka.response.code: 201, ka.verb: create, ka.target.resource: clusterroles, ka.user.name: mallory, ka.req.role.rules.verbs: [get]}
 
-- rule: Secret stored in a config map
+- rule: Secret stored in a ConfigMap
   desc: >
-    A config map contains text that looks like a password or a private key. More users can read config maps than
-    secrets.
-    False positives: settings for passwords, for example their minimum length.
-    What to do: store the value in a secret and change it.
-  condition: audit_succeeded and audit_writes and ka.target.resource = configmaps and audit_secret_words
-  output: Secret stored in a config map | user=%ka.user.name configmap=%ka.target.name namespace=%ka.target.namespace verb=%ka.verb
+    A ConfigMap contains what looks like a password or private key. ConfigMaps are more widely readable than Secrets.
+    False positives: password-related settings, such as a minimum length.
+    What to do: move the value to a Secret and rotate it.
+  condition: audit_succeeded and audit_writes and ka.target.resource = configmaps and audit_configmap_has_credentials
+  output: Secret stored in a ConfigMap | user=%ka.user.name configmap=%ka.target.name namespace=%ka.target.namespace verb=%ka.verb
   priority: NOTICE
   source: k8s_audit
   tags: [k8s, mitre_credential_access, T1552]
@@ -159,9 +159,9 @@
 
 - rule: Anonymous request allowed
   desc: >
-    The API server accepted a request without credentials for a path other than health checks.
-    False positives: cluster-info of kubeadm, and monitoring systems that request the version.
-    What to do: check the path. Disable anonymous access or restrict its permissions.
+    The API server allowed an unauthenticated request to something other than a health check or version endpoint.
+    False positives: requests for kubeadm's cluster-info, and monitoring systems.
+    What to do: check the request path. Disable anonymous access or restrict its permissions.
   condition: >
     audit_succeeded and ka.user.name = "system:anonymous"
     and not (ka.uri startswith /healthz or ka.uri startswith /livez or ka.uri startswith /readyz or ka.uri startswith /version)

@@ -41,7 +41,7 @@ create_certificates() {
 
 start_aggregator() {
   cat >"$demo/aggregator.yaml" <<YAML
-node: {id: 1, name: one}
+member: {id: 1, name: one}
 data_dir: $demo/data
 listen: {ingest: 127.0.0.1:$ingest_port, raft: 127.0.0.1:$raft_port, http_input: 127.0.0.1:$input_port, api: 127.0.0.1:$api_port}
 tls: {ca_file: $demo/certs/ca.pem, cert_file: $demo/certs/aggregator-one.pem, key_file: $demo/certs/aggregator-one.key}
@@ -149,7 +149,7 @@ serve_script() {
 
 downloads() {
   api "/api/v1/alerts?text=tiercel-demo" |
-    jq -e '.alerts[] | select(.rule == "Downloaded file run")'
+    jq -e '.alerts[] | select(.rule == "Downloaded file executed")'
 }
 
 trigger_correlation() {
@@ -160,7 +160,7 @@ trigger_correlation() {
   monitored "cd $directory; curl -sf --noproxy '*' --retry 5 --retry-connrefused -o a http://127.0.0.1:$download_port/; mv a b; sh b; true"
   expect downloads
   rm -r "$directory"
-  say "A script that was downloaded, renamed and run triggered the correlation \"Downloaded file run\":"
+  say "A script that was downloaded, renamed and run triggered the correlation \"Downloaded file executed\":"
   downloads | jq -r '"  " + .output_fields["correlation.steps"][]'
 }
 

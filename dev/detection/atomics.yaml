@@ -18,18 +18,18 @@
     echo 'touch /tmp/payload-ran' >script.sh
     printf '\377\330\377\n' >image.jpg
   effect: test -e /tmp/payload-ran
-  about: [Decoded text piped into a shell, Decoded file run]
+  about: [Decoded text piped into a shell, Decoded file executed]
 - id: T1003.007#1
   label: alert
   prepare: &secret_in_memory |
     echo "sh -c 'sleep 30; : password T1003.007' & sleep 0.2" >/tmp/T1003.007.sh
   effect: test -s /tmp/T1003.007.bin
-  about: [Memory or environment of another process read]
+  about: [Process memory or environment read]
 - id: T1003.007#3
   label: alert
   prepare: *secret_in_memory
   effect: test -s /tmp/T1003.007.bin
-  about: [Memory or environment of another process read]
+  about: [Process memory or environment read]
 - id: T1003.008#1
   label: alert
   effect: grep -q '^root:[^x]' /tmp/T1003.008.txt
@@ -44,19 +44,19 @@
   # The library of the test must be downloaded. An empty one stands in for it.
   prepare: gcc -shared -o /usr/local/lib/libprocesshider.so -x c /dev/null
   effect: grep -q processhider /etc/ld.so.preload
-  about: [Loader preload file changed, Write below etc]
+  about: [Dynamic loader preload file changed, Write below etc]
 - id: T1016#3
   label: benign-looking
   effect: grep -q ens33 /run/output
 - id: T1018#7
   label: alert
   effect: grep -q '192.168.1.254 UP' /run/output
-  about: [Ping sweep, Scan for hosts]
+  about: [Ping sweep, Port sweep]
 - id: T1027#1
   label: alert
   prepare: echo 'touch /tmp/payload-ran' | base64 >/tmp/encoded.dat
   effect: test -e /tmp/payload-ran
-  about: [Decoded text piped into a shell, Decoded file run]
+  about: [Decoded text piped into a shell, Decoded file executed]
 - id: T1027.001#1
   label: benign-looking
   prepare: cp /usr/bin/ls /tmp/evil-binary
@@ -78,7 +78,7 @@
   prepare: |
     for number in {1..40}; do (exec -a '[kworker/0:1]' sleep 600) >/dev/null 2>&1 & done
   effect: grep -Eq ' /proc/[0-9]+ ' /proc/1/mounts
-  about: [Sensitive path mounted or covered by a mount]
+  about: [Sensitive path exposed or masked by a mount]
 - id: T1036.005#1
   label: alert
   effect: grep -q Hello /run/output
@@ -90,7 +90,7 @@
 - id: T1037.004#2
   label: alert
   effect: test -x /etc/rc.common
-  about: [Service unit or start script changed, Write below etc]
+  about: [Service unit or startup script changed, Write below etc]
 - id: T1040#1
   label: alert
   prepare: ping -i 0.3 -c 600 10.77.0.1 >/dev/null 2>&1 &
@@ -121,17 +121,17 @@
     echo 'StrictHostKeyChecking no' >.ssh/config
   effect: tar -tzf etc.tar.gz shadow
   about:
-    - Sensitive directory packed into a stream
+    - Sensitive directory archived to a pipe or socket
     - Sensitive file read by unexpected program
     - Read sensitive file untrusted
 - id: T1048#4
   label: alert
   effect: grep -q '^DNS dGhp.*google.com' /run/requests
-  about: [Data in a DNS name, Launch Suspicious Network Tool on Host]
+  about: [Encoded data in a DNS query, Launch Suspicious Network Tool on Host]
 - id: T1048.002#2
   label: alert
   effect: grep -q '^POST file.io' /run/requests
-  about: [Anonymous web service used for a transfer]
+  about: [Data transfer via an anonymous web service]
 - id: T1053.003#2
   label: alert
   effect: test -s /etc/cron.daily/persistevil
@@ -139,22 +139,22 @@
 - id: T1053.006#1
   label: alert
   effect: systemctl is-active art-timer.timer
-  about: [Service unit or start script changed, Write below etc]
+  about: [Service unit or startup script changed, Write below etc]
 - id: T1055.009#3
   label: alert
   prepare: cd /srv/atomics/T1055.009/src; mkdir -p ../bin; make ../bin/got_injection
   effect: &injected sleep 3; test -e /tmp/pwned
-  about: [Memory of another process written, Process attached with ptrace, PTRACE attached to process]
+  about: [Process memory injection, Process attached with ptrace, PTRACE attached to process]
 - id: T1055.009#5
   label: alert
   prepare: cd /srv/atomics/T1055.009/src; mkdir -p ../bin; make ../bin/rop_mprotect_return_address_overwrite
   effect: *injected
-  about: [Memory of another process written, Process attached with ptrace, PTRACE attached to process]
+  about: [Process memory injection, Process attached with ptrace, PTRACE attached to process]
 - id: T1055.009#6
   label: alert
   prepare: cd /srv/atomics/T1055.009/src; mkdir -p ../bin; make ../bin/return_address_overwrite_fullROPchain
   effect: *injected
-  about: [Memory of another process written, Process attached with ptrace, PTRACE attached to process]
+  about: [Process memory injection, Process attached with ptrace, PTRACE attached to process]
 - id: T1056.001#4
   label: alert
   prepare: echo 'a typed command' >.sh_history
@@ -176,19 +176,19 @@
 - id: T1059.004#14
   label: alert
   effect: test ! -s /run/output
-  about: [Shell started from within another tool]
+  about: [Shell escape from a utility]
 - id: T1059.004#15
   label: alert
   effect: grep -q 'cpan\[1\]' /run/output
-  about: [Shell started from within another tool]
+  about: [Shell escape from a utility]
 - id: T1059.006#1
   label: alert
   effect: test -e /tmp/payload-ran
-  about: [Script run after a download by an interpreter]
+  about: [Script dropped and executed by an interpreter]
 - id: T1059.006#3
   label: alert
   effect: test -e /tmp/payload-ran
-  about: [Script run after a download by an interpreter]
+  about: [Script dropped and executed by an interpreter]
 - id: T1069.001#1
   label: benign-looking
   effect: grep -q sudo /run/output
@@ -196,21 +196,21 @@
   label: alert
   prepare: &history echo ls >.bash_history
   effect: test -L .bash_history
-  about: [Shell history removed, Delete or rename shell history]
+  about: [Shell history cleared, Delete or rename shell history]
 - id: T1070.003#5
   label: alert
   prepare: *history
   effect: test ! -s .bash_history
-  about: [Shell history removed, Delete or rename shell history, Modify Shell Configuration File]
+  about: [Shell history cleared, Delete or rename shell history, Modify Shell Configuration File]
 - id: T1070.003#7
   label: alert
   shell: bash
   effect: grep -q '+o history' .bashrc
-  about: [Shell start-up file changed, Modify Shell Configuration File, Write below root]
+  about: [Shell startup file changed, Modify Shell Configuration File, Write below root]
 - id: T1070.006#4
   label: alert
   effect: test ! /tmp/T1070.006-reference.txt -nt /bin/sh -a -e /tmp/T1070.006-reference.txt
-  about: [Time of a file forged]
+  about: [File timestamp forged]
 - id: T1071.001#3
   label: benign-looking
   effect: grep -q '^GET www.google.com' /run/requests
@@ -221,7 +221,7 @@
 - id: T1078.003#11
   label: alert
   effect: grep -qx nobody /run/output
-  about: [Account given a login or rights, User mgmt binaries]
+  about: [Account granted privileges or login access, User mgmt binaries]
 - id: T1082#3
   label: benign-looking
   effect: grep -q Linux /tmp/T1082.txt
@@ -236,32 +236,32 @@
   label: alert
   effect: grep -q Hello /run/output
   about:
-    - Downloaded file run
-    - Downloaded script run
-    - Redirected download run
-    - Redirected download run as a script
+    - Downloaded file executed
+    - Downloaded script executed
+    - Redirected download executed
+    - Redirected download executed as a script
 - id: T1110.001#5
   label: alert
   effect: grep -q FOUND /run/output
-  about: [Passwords guessed]
+  about: [Local password guessing]
 - id: T1110.001#6
   label: alert
   prepare: groupadd wheel; echo '%wheel ALL=(ALL) ALL' >/etc/sudoers.d/wheel
   # The lines after `su` are meant to be typed into its shell.
   shell: bash <
   effect: grep -q 'FOUND.*password123' /run/output
-  about: [Passwords guessed]
+  about: [Local password guessing]
 - id: T1110.004#1
   label: alert
   # Each failed login takes seconds, so the test gets only the beginning of its list.
   prepare: sed -i '13,$d' /srv/atomics/T1110.004/src/credstuffuserpass.txt
   effect: journalctl --output=cat | grep -q 'Failed password'
-  about: [Logins tried with many passwords]
+  about: [Outbound SSH password guessing]
 - id: T1110.004#3
   label: alert
   prepare: sed -i '13,$d' /srv/atomics/T1110.004/src/credstuffuserpass.txt
   effect: journalctl --output=cat | grep -q 'Failed password'
-  about: [Logins tried with many passwords]
+  about: [Outbound SSH password guessing]
 - id: T1136.001#1
   label: alert
   effect: id evil_user
@@ -275,7 +275,7 @@
 - id: T1140#9
   label: alert
   effect: grep -q FTW /run/output
-  about: [Decoded text piped into a shell, Decoded file run]
+  about: [Decoded text piped into a shell, Decoded file executed]
 - id: T1201#5
   label: benign-looking
   effect: grep -q PASS_MAX_DAYS /run/output
@@ -285,19 +285,19 @@
 - id: T1543.002#1
   label: alert
   effect: systemctl is-enabled art-systemd-service
-  about: [Service unit or start script changed, Write below etc]
+  about: [Service unit or startup script changed, Write below etc]
 - id: T1546.004#1
   label: alert
   effect: grep -q T1546 .bash_profile
-  about: [Shell start-up file changed, Modify Shell Configuration File, Write below root]
+  about: [Shell startup file changed, Modify Shell Configuration File, Write below root]
 - id: T1546.004#4
   label: alert
   effect: grep -q T1546 /etc/profile
-  about: [Shell start-up file changed, Modify Shell Configuration File, Write below etc]
+  about: [Shell startup file changed, Modify Shell Configuration File, Write below etc]
 - id: T1546.004#7
   label: alert
   effect: grep -q T1546 /home/art/.bash_logout
-  about: [Shell start-up file changed, Modify Shell Configuration File]
+  about: [Shell startup file changed, Modify Shell Configuration File]
 - id: T1546.005#4
   label: alert
   effect: test -s /tmp/art-fish.txt
@@ -307,7 +307,7 @@
 - id: T1546.018#5
   label: alert
   effect: test -s /tmp/poc.txt
-  about: [Start-up file of Python changed]
+  about: [Python startup file changed]
 - id: T1548.001#5
   label: alert
   effect: test -g /tmp/evilBinary
@@ -356,7 +356,7 @@
     - Search for keys or passwords
     - Search Private Keys or Passwords
     - Find AWS Credentials
-    - Personal keys or cloud credentials read by unexpected program
+    - User keys or cloud credentials read by unexpected program
     - Read ssh information
 - id: T1552.004#6
   label: alert
@@ -367,7 +367,7 @@
     - Search for keys or passwords
     - Search Private Keys or Passwords
     - Find AWS Credentials
-    - Personal keys or cloud credentials read by unexpected program
+    - User keys or cloud credentials read by unexpected program
     - Read ssh information
 - id: T1553.004#3
   label: alert
@@ -377,12 +377,12 @@
 - id: T1556.003#1
   label: alert
   effect: grep -q pam_succeed_if /etc/pam.d/su-l
-  about: [Login policy changed, Write below etc]
+  about: [Authentication configuration changed, Write below etc]
 - id: T1556.003#3
   label: alert
   prepare: gcc -shared -fPIC -o /tmp/pam_evil.so /srv/atomics/T1556.003/src/pam_evil.c
   effect: grep -q pam_evil /etc/pam.d/su-l
-  about: [Login policy changed, Write below etc]
+  about: [Authentication configuration changed, Write below etc]
 - id: T1560.001#6
   label: benign-looking
   effect: test -e victim-gzip.txt.gz
@@ -398,20 +398,20 @@
 - id: T1569.003#3
   label: alert
   effect: test -L /etc/systemd/system/atomic_shm.service
-  about: [Service unit or start script changed]
+  about: [Service unit or startup script changed]
 - id: T1569.003#4
   label: alert
   effect: test -e /tmp/atomic_hijack_output.txt
-  about: [Service unit or start script changed, Write below etc]
+  about: [Service unit or startup script changed, Write below etc]
 - id: T1569.003#8
   label: alert
   effect: test -e /etc/systemd/system/systemd-network-helper.service
-  about: [Service unit or start script changed, Write below etc]
+  about: [Service unit or startup script changed, Write below etc]
 - id: T1574.006#1
   label: alert
   prepare: &library gcc -shared -fPIC -o /tmp/T1574006.so /srv/atomics/T1574.006/src/Linux/T1574.006.c
   effect: grep -q T1574006 /etc/ld.so.preload
-  about: [Loader preload file changed, Write below etc]
+  about: [Dynamic loader preload file changed, Write below etc]
 - id: T1574.006#2
   label: alert
   prepare: *library
@@ -420,7 +420,7 @@
 - id: T1685#3
   label: alert
   effect: grep -q Storage=none /etc/systemd/journald.conf
-  about: [File below /etc written, Logging or security service stopped, Write below etc]
+  about: [File written under /etc, Logging or security service stopped, Write below etc]
 - id: T1685#4
   label: alert
   effect: '! systemctl is-enabled rsyslog'
@@ -444,7 +444,7 @@
 - id: T1686#16
   label: alert
   effect: grep -q 'A COMMENT' /etc/default/ufw
-  about: [File below /etc written, Write below etc]
+  about: [File written under /etc, Write below etc]
 - id: T1686#18
   label: alert
   prepare: iptables -A INPUT -p tcp --dport 23 -j DROP
@@ -458,7 +458,7 @@
   prepare: *history
   shell: env HISTFILE=/root/.bash_history bash
   effect: '! grep -q ls .bash_history'
-  about: [Shell history removed, Delete or rename shell history]
+  about: [Shell history cleared, Delete or rename shell history]
 - id: T1690#6
   label: alert
   effect: grep -q 'HISTFILESIZE is zero' /run/output

@@ -79,10 +79,11 @@ class Schema:
 
 def configuration(program):
     schema = Schema(program)
+    example_key = "MEMBER__NAME" if program == "aggregator" else "NODE__NAME"
     yield f"# {program.capitalize()} configuration"
     yield (
         f"The default file is `/etc/tiercel/{program}.yaml`. You can also set any key with an environment variable, such as "
-        f"`TIERCEL_{program.upper()}__NODE__NAME`. See also [Change the configuration](../tasks/configuration.md)."
+        f"`TIERCEL_{program.upper()}__{example_key}`. See also [Change the configuration](../tasks/configuration.md)."
     )
     if program == "aggregator":
         yield "For each receiver type's options, see [Receivers](receivers.md)."

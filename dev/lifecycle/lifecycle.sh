@@ -65,7 +65,7 @@ bootstrap() {
   done
   for number in 1 2 3; do
     configure $number \
-      "node: {id: $number}"$'\n'"cluster:"$'\n'"  bootstrap: true"$'\n'"  members:$members"
+      "member: {id: $number}"$'\n'"cluster:"$'\n'"  bootstrap: true"$'\n'"  members:$members"
   done
   run "cat aggregator-1/aggregator.yaml"
   for number in 1 2 3; do

@@ -36,7 +36,7 @@ use tiercel_agent::recording::Recorder;
 use tiercel_agent::replay::replay;
 use tiercel_agent::rules::{self, LoadedRules};
 use tiercel_agent_capture::{KernelOptions, Progress, Scope};
-use tiercel_detection::rule::{Rule, Selector, Switch};
+use tiercel_detection::rule::{Rule, RuleOverride, Selector};
 use tiercel_detection::{Engine, Event, LoadOptions, RuleFile, RuleSet};
 use tiercel_scap::CaptureState;
 use tiercel_scap::file::Reader;
@@ -293,8 +293,8 @@ fn additions(recording: &Path) -> anyhow::Result<()> {
                 .filter(is_unwanted)
                 .map(|rule| &*rule.name)
                 .chain(muted.iter().copied());
-            let switches = unwanted
-                .map(|name| Switch {
+            let overrides = unwanted
+                .map(|name| RuleOverride {
                     selector: Selector::Name(name.to_owned()),
                     enabled: false,
                 })
@@ -303,7 +303,7 @@ fn additions(recording: &Path) -> anyhow::Result<()> {
             let (set, report) = RuleSet::load(
                 &files,
                 &LoadOptions {
-                    switches,
+                    overrides,
                     ..LoadOptions::default()
                 },
             );

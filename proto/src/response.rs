@@ -95,7 +95,7 @@ wire_enum! {
         WouldApply,
         /// The target no longer exists.
         Gone,
-        Refused,
+        Rejected,
         /// The kernel or the privileges of the agent do not permit the action.
         Unsupported,
         Failed,
@@ -140,7 +140,7 @@ impl Outcome {
 pub enum Requester {
     /// A policy on the node, triggered by an alert from `rule`.
     Policy { rule: String },
-    Person {
+    User {
         author: String,
         /// The reason that the person gave.
         note: String,
@@ -153,17 +153,17 @@ impl fmt::Display for Requester {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Policy { rule } => write!(formatter, "the policy for {rule}"),
-            Self::Person { author, .. } => formatter.write_str(author),
+            Self::User { author, .. } => formatter.write_str(author),
         }
     }
 }
 
 impl From<v1::Requester> for Requester {
-    fn from(person: v1::Requester) -> Self {
-        Self::Person {
-            author: person.author,
-            note: person.note,
-            incident: person.incident,
+    fn from(user: v1::Requester) -> Self {
+        Self::User {
+            author: user.author,
+            note: user.note,
+            incident: user.incident,
         }
     }
 }
@@ -186,12 +186,12 @@ pub struct Record {
 }
 
 impl Record {
-    /// Begins the record of a request. It counts as refused until another outcome is set.
+    /// Begins the record of a request. It counts as rejected until another outcome is set.
     pub fn new(id: String, action: Action, requester: Requester) -> Self {
         Self {
             id,
             action,
-            outcome: Outcome::Refused,
+            outcome: Outcome::Rejected,
             target: String::new(),
             detail: String::new(),
             requester,
@@ -207,7 +207,7 @@ impl Record {
 
         match &mut self.requester {
             Requester::Policy { rule } => shorten(rule, NAME_BYTES_MAX),
-            Requester::Person {
+            Requester::User {
                 author,
                 note,
                 incident,
@@ -245,7 +245,7 @@ impl Record {
         ];
         match &self.requester {
             Requester::Policy { rule } => texts.push(("response.rule", rule)),
-            Requester::Person {
+            Requester::User {
                 author,
                 note,
                 incident,
@@ -265,7 +265,7 @@ impl Record {
             Outcome::Applied => format!("{} {target}", action.past_tense()),
             Outcome::WouldApply => format!("would {action} {target}"),
             Outcome::Gone => format!("did not {action} {target}, which is gone"),
-            Outcome::Refused => format!("refused to {action} {target}"),
+            Outcome::Rejected => format!("refused to {action} {target}"),
             Outcome::Unsupported => format!("cannot {action} {target}"),
             Outcome::Failed => format!("failed to {action} {target}"),
             Outcome::Undone | Outcome::Expired => {
@@ -288,11 +288,11 @@ impl From<Record> for v1::ResponseRecord {
         record.shorten();
         let requester = match record.requester {
             Requester::Policy { rule } => response_record::Requester::PolicyRule(rule),
-            Requester::Person {
+            Requester::User {
                 author,
                 note,
                 incident,
-            } => response_record::Requester::Person(v1::Requester {
+            } => response_record::Requester::User(v1::Requester {
                 author,
                 note,
                 incident,
@@ -318,7 +318,7 @@ impl TryFrom<v1::ResponseRecord> for Record {
     fn try_from(message: v1::ResponseRecord) -> Result<Self, UnknownValue> {
         let requester = match message.requester.ok_or(UnknownValue("requester"))? {
             response_record::Requester::PolicyRule(rule) => Requester::Policy { rule },
-            response_record::Requester::Person(person) => person.into(),
+            response_record::Requester::User(user) => user.into(),
         };
 
         let mut record = Self {
@@ -357,7 +357,7 @@ mod tests {
             "would kill container shop: the policy is a dry run (3 times)"
         );
 
-        let requester = Requester::Person {
+        let requester = Requester::User {
             author: "ada".to_owned(),
             note: "mines coins".to_owned(),
             incident: "7".to_owned(),

@@ -129,7 +129,7 @@ const RULES_WITHOUT_A_STEP: [&str; 5] = [
     AT_START,
     PATH_CHANGED,
     // This rule needs Docker, so its test is in tests/capture/containers.
-    "Container started with a sensitive host path",
+    "Container started with a sensitive host mount",
     // This rule needs a module for the running kernel: see dev/kernels/guest/scenarios/smoke.sh.
     "Kernel module loaded by unexpected program",
     // Only an exploit of the kernel triggers this rule, so no test with a real program exists.

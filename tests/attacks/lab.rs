@@ -155,23 +155,24 @@ fn text(value: &Value) -> &str {
     value.as_str().unwrap()
 }
 
-/// Returns the open rows of the queue, in their order.
-fn open_rows(lab: &Lab) -> Vec<Value> {
+/// Returns the open incident groups, in their order.
+fn open_groups(lab: &Lab) -> Vec<Value> {
     let queue = lab.get("/api/v1/queue").unwrap();
-    let rows = items(&queue["rows"]).iter();
-    rows.filter(|row| row["status"] == "open")
+    let groups = items(&queue["groups"]).iter();
+    groups
+        .filter(|group| group["status"] == "open")
         .cloned()
         .collect()
 }
 
-fn names(rows: &[Value]) -> Vec<&str> {
-    rows.iter().map(|row| text(&row["name"])).collect()
+fn names(groups: &[Value]) -> Vec<&str> {
+    groups.iter().map(|group| text(&group["name"])).collect()
 }
 
-/// Decides about the incidents of all open rows, at the revisions that the queue shows.
-fn decide_about_open_rows(lab: &Lab, mut decision: Value) {
-    let rows = open_rows(lab);
-    let incidents = rows.iter().flat_map(|row| items(&row["incidents"]));
+/// Decides about the incidents of all open groups, at the revisions that the queue shows.
+fn decide_about_open_groups(lab: &Lab, mut decision: Value) {
+    let groups = open_groups(lab);
+    let incidents = groups.iter().flat_map(|group| items(&group["incidents"]));
     decision["incidents"] = incidents
         .map(|incident| json!({"id": incident["id"], "revision": incident["revision"]}))
         .collect();
@@ -193,20 +194,20 @@ fn count_pages(lab: &Lab) -> usize {
     BTreeSet::from_iter(triggers.map(|event| text(&event["dedup_key"]))).len()
 }
 
-/// Resolves and silences the only open row. The "This is expected" dialog makes the same requests.
+/// Resolves and silences the only open group. The "This is expected" dialog makes the same requests.
 fn mark_expected(lab: &Lab, options: &str) {
-    let rows = open_rows(lab);
-    assert_eq!(rows.len(), 1, "{:?}", names(&rows));
+    let groups = open_groups(lab);
+    assert_eq!(groups.len(), 1, "{:?}", names(&groups));
 
-    let key = text(&rows[0]["key"]);
+    let key = text(&groups[0]["key"]);
     let command = format!(
-        "outside tiercelctl incidents resolve --row={key} --classification=benign {options}"
+        "outside tiercelctl incidents resolve --group={key} --classification=benign {options}"
     );
     lab.run(&Vec::from_iter(command.split(' '))).unwrap();
 }
 
-fn details(lab: &Lab, row: &Value) -> Value {
-    let id = text(&row["incidents"][0]["id"]);
+fn details(lab: &Lab, group: &Value) -> Value {
+    let id = text(&group["incidents"][0]["id"]);
     lab.get(&format!("/api/v1/incidents/{id}")).unwrap()
 }
 
@@ -223,17 +224,17 @@ fn stolen_key_does_not_inherit_the_decision_about_its_owner() {
     let login_from = |address| format!("app-1, login of alice from {address}");
 
     add_key("A");
-    let owner = open_rows(&lab).remove(0);
+    let owner = open_groups(&lab).remove(0);
     let mut pages = count_pages(&lab);
     assert_eq!(owner["name"], login_from(Lab::A));
 
     let acknowledge = json!({"action": "acknowledge"});
     let resolve = json!({"action": "resolve", "classification": "benign", "note": "a new laptop"});
     for (decision, client, address) in [(acknowledge, "B", Lab::B), (resolve, "C", Lab::C)] {
-        decide_about_open_rows(&lab, decision);
+        decide_about_open_groups(&lab, decision);
         add_key(client);
 
-        assert_eq!(names(&open_rows(&lab)), [login_from(address)]);
+        assert_eq!(names(&open_groups(&lab)), [login_from(address)]);
         let pages_before = std::mem::replace(&mut pages, count_pages(&lab));
         assert!(pages > pages_before, "{client} has woken nobody");
 
@@ -259,30 +260,30 @@ fn stolen_key_does_not_inherit_the_decision_about_its_owner() {
 }
 
 #[test]
-fn intrusion_on_two_hosts_is_three_linked_rows() {
+fn intrusion_on_two_hosts_is_three_linked_groups() {
     let Some(lab) = start_or_skip("an intrusion in the lab") else {
         return;
     };
 
     lab.play("web-shell").unwrap();
 
-    let rows = open_rows(&lab);
-    let row = |start: &str| {
-        let found = rows
+    let groups = open_groups(&lab);
+    let group = |start: &str| {
+        let found = groups
             .iter()
-            .find(|row| text(&row["name"]).starts_with(start));
-        found.unwrap_or_else(|| panic!("no row begins with `{start}`: {:?}", names(&rows)))
+            .find(|group| text(&group["name"]).starts_with(start));
+        found.unwrap_or_else(|| panic!("no group begins with `{start}`: {:?}", names(&groups)))
     };
 
     // The cluster learns the rules of an agent, and so their advice, with its first heartbeats.
     let web_server = wait_for("the advice of the rules", LIMIT, || {
-        let details = details(&lab, row("web-1, service apache2"));
+        let details = details(&lab, group("web-1, service apache2"));
         (!items(&details["advice"]).is_empty()).then_some(details)
     })
     .unwrap();
-    let login = details(&lab, row("db-1, login of deploy from"));
-    let job = details(&lab, row("web-1, scheduled job of www-data"));
-    assert_eq!(rows.len(), 3, "{:?}", names(&rows));
+    let login = details(&lab, group("db-1, login of deploy from"));
+    let job = details(&lab, group("web-1, scheduled job of www-data"));
+    assert_eq!(groups.len(), 3, "{:?}", names(&groups));
     assert_eq!(
         web_server["entry_point"],
         "apache2, CGI program lookup, as www-data"
@@ -315,24 +316,24 @@ fn nightly_backup_takes_one_decision_and_the_same_command_in_a_login_still_pages
     // The second run belongs to the incidents of the first.
     lab.play("backup").unwrap();
     lab.play("backup").unwrap();
-    let rows = open_rows(&lab);
+    let groups = open_groups(&lab);
     assert_eq!(
-        names(&rows),
+        names(&groups),
         [format!("3 hosts, scheduled job of root: {BACKUP}")]
     );
-    assert_eq!(rows[0]["total"], 3);
+    assert_eq!(groups[0]["total"], 3);
     assert_eq!(count_pages(&lab), 1);
 
     mark_expected(&lab, "--silence=forever");
 
     assert!(!lab.play("backup").unwrap().is_empty());
-    assert_eq!(names(&open_rows(&lab)), [] as [&str; 0]);
+    assert_eq!(names(&open_groups(&lab)), [] as [&str; 0]);
     assert_eq!(count_pages(&lab), 1);
 
     lab.log_in("C", "alice@db-1", &format!("sudo {BACKUP}"))
         .unwrap();
     let login = format!("db-1, login of alice from {}", Lab::C);
-    assert_eq!(names(&open_rows(&lab)), [login]);
+    assert_eq!(names(&open_groups(&lab)), [login]);
     assert_eq!(count_pages(&lab), 2);
 }
 
@@ -354,7 +355,7 @@ fn expected_work_is_quiet_and_intrusions_still_page() {
     for scenario in ["backup", "administration"] {
         assert!(!lab.play(scenario).unwrap().is_empty());
     }
-    assert_eq!(names(&open_rows(&lab)), [] as [&str; 0]);
+    assert_eq!(names(&open_groups(&lab)), [] as [&str; 0]);
     assert_eq!(count_pages(&lab), pages);
 
     // Client A is Alice's own, and B is in her network.
@@ -369,10 +370,10 @@ fn expected_work_is_quiet_and_intrusions_still_page() {
         lab.run(&["intrude", scenario, client, user]).unwrap();
         assert!(count_pages(&lab) > pages, "{scenario} from {client}");
 
-        let timeline = details(&lab, &open_rows(&lab)[0])["timeline"].take();
+        let timeline = details(&lab, &open_groups(&lab)[0])["timeline"].take();
         let shows_silenced = items(&timeline).iter().any(|it| it["silenced"] == true);
         assert_eq!(shows_silenced, client == "A", "{timeline:#}");
-        decide_about_open_rows(
+        decide_about_open_groups(
             &lab,
             json!({"action": "resolve", "classification": "true_positive"}),
         );
@@ -380,20 +381,20 @@ fn expected_work_is_quiet_and_intrusions_still_page() {
 }
 
 #[test]
-fn intruder_who_raises_only_warnings_has_a_row_and_a_page_beside_the_administration() {
+fn intruder_who_raises_only_warnings_has_a_group_and_a_page_beside_the_administration() {
     let Some(lab) = start_or_skip("a quiet intruder in the lab") else {
         return;
     };
     for scenario in ["administration", "deployment"] {
         lab.play(scenario).unwrap();
     }
-    decide_about_open_rows(&lab, json!({"action": "acknowledge"}));
+    decide_about_open_groups(&lab, json!({"action": "acknowledge"}));
     let pages_before = count_pages(&lab);
 
     lab.play("quiet-intruder").unwrap();
 
     let login = format!("web-1, login of deploy from {}", Lab::D);
-    assert_eq!(names(&open_rows(&lab)), [login]);
+    assert_eq!(names(&open_groups(&lab)), [login]);
     assert_eq!(count_pages(&lab), pages_before + 1);
 }
 
@@ -472,7 +473,7 @@ fn long_intrusion_is_complete_after_its_agent_and_its_journal_are_gone() {
     let found = lab
         .post("/api/v1/activity/search", &json!({"text": hash["value"]}))
         .unwrap();
-    assert_eq!(found["searched"][1]["limits"], json!([]));
+    assert_eq!(found["searched"][1]["warnings"], json!([]));
     assert!(
         text(&found["summary"]).starts_with("on 2 hosts; 3 of 3 searched"),
         "{found}"

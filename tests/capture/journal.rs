@@ -335,7 +335,7 @@ fn failing_journal_stops_no_alert_and_shows_in_health() {
     fs::write(disk.path().join("0000000001-share.segment"), "no record").unwrap();
     let found = fleet.search("uname -v", "on 1 host");
     assert_eq!(
-        found["searched"][0]["limits"],
+        found["searched"][0]["warnings"],
         json!(["its journal has gaps"])
     );
     alarm_until("is damaged");

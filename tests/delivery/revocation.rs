@@ -18,7 +18,7 @@ use crate::rule_bundles::wait_for_state;
 
 const LIMIT: Duration = Duration::from_secs(60);
 
-const REFUSED: &str = "the certificate of this agent is revoked";
+const REJECTED: &str = "the certificate of this agent is revoked";
 
 /// Three members that issue certificates, and the admins `ada` and `eve`.
 struct Fleet {
@@ -153,7 +153,7 @@ fn revoked_agent_is_shut_out_of_every_member_until_it_joins_with_a_new_token() {
         .unwrap();
     }
 
-    // A mistyped name is refused. Revoking `web` shuts out the thieves and the real node.
+    // A mistyped name is rejected. Revoking `web` shuts out the thieves and the real node.
     fleet.expect("! tiercelctl revoke agent wbe", "use --force");
     fleet.expect(
         "tiercelctl revoke agent web --reason 'found a miner'",
@@ -161,7 +161,7 @@ fn revoked_agent_is_shut_out_of_every_member_until_it_joins_with_a_new_token() {
     );
     thieves
         .iter()
-        .for_each(|thief| wait_for_state(thief, REFUSED));
+        .for_each(|thief| wait_for_state(thief, REJECTED));
 
     // The real node tries to join again by itself, but its token predates the revocation. The list
     // of revocations and the audit log have the reason, and the list also has the operator.
@@ -202,7 +202,7 @@ fn revoked_agent_is_shut_out_of_every_member_until_it_joins_with_a_new_token() {
     );
     fleet.expect("tiercelctl agents list", "connected");
 
-    // The stolen certificate is still refused after the member has restarted from its snapshot.
+    // The stolen certificate is still rejected after the member has restarted from its snapshot.
     drop(thieves);
     fleet.cluster.node_mut(0).terminate().unwrap();
     fleet.cluster.node_mut(0).restart().unwrap();
@@ -211,7 +211,7 @@ fn revoked_agent_is_shut_out_of_every_member_until_it_joins_with_a_new_token() {
         fleet.scratch.join("third.pem"),
     )
     .unwrap();
-    wait_for_state(&fleet.agent("third", 0, Value::Null), REFUSED);
+    wait_for_state(&fleet.agent("third", 0, Value::Null), REJECTED);
 }
 
 #[test]

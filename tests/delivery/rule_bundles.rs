@@ -168,10 +168,10 @@ fn detect(agent: &Agent, rule: &str, scope: &Scope) {
 /// `Fleet::start` starts a cluster with this many members, and `fleet.run` runs shell commands as
 /// its operator; `!` expects a failure. Each `tiercelctl rules push` creates the next version.
 #[test]
-fn bad_bundle_reaches_only_canary_nodes_and_is_withdrawn() {
+fn bad_bundle_reaches_only_canary_nodes_and_is_rolled_back() {
     if let Some(reason) = missing_kernel_support() {
         return skip(
-            "bad_bundle_reaches_only_canary_nodes_and_is_withdrawn",
+            "bad_bundle_reaches_only_canary_nodes_and_is_rolled_back",
             &reason,
         );
     }
@@ -180,8 +180,8 @@ fn bad_bundle_reaches_only_canary_nodes_and_is_withdrawn() {
 
     // Version 1 is for all nodes, and version 2 for the GPU pool. The shell function `rule NAME`
     // prints a rule. Versions are always listed for the agents `canary`, `web` and `gpu`.
-    fleet.run("rule First > rules/a.yaml; tiercelctl rules push rules --trial 0s");
-    fleet.run("rule Gpu | tiercelctl rules push - --selector pool=gpu --trial 0s");
+    fleet.run("rule First > rules/a.yaml; tiercelctl rules push rules --canary-period 0s");
+    fleet.run("rule Gpu | tiercelctl rules push - --selector pool=gpu --canary-period 0s");
 
     // Each agent connects to another member, and has these labels. `detect` triggers a rule until
     // the agent reports it.
@@ -199,19 +199,19 @@ fn bad_bundle_reaches_only_canary_nodes_and_is_withdrawn() {
         .spawn()
         .unwrap();
 
-    // Version 3 alerts on every open. It fails on the canary and is withdrawn, so the push fails.
+    // Version 3 alerts on every open. It fails on the canary and is rolled back, so the push fails.
     let pushed_at = Instant::now();
     let output = fleet.run(
         "rule 'Every open' 'evt.type in (open, openat, openat2)' > rules/b.yaml
          ! tiercelctl rules push rules --canary canary=true --wait",
     );
     println!(
-        "{output}withdrawn {:.1?} after the push",
+        "{output}rolled back {:.1?} after the push",
         pushed_at.elapsed()
     );
     let reason = "alerts of the rule 'Every open'";
     assert!(
-        output.contains("version 3 was withdrawn: failed on canary") && output.contains(reason),
+        output.contains("version 3 was rolled back: failed on canary") && output.contains(reason),
         "{output}"
     );
     let says_why = |body: &String| {
@@ -230,21 +230,21 @@ fn bad_bundle_reaches_only_canary_nodes_and_is_withdrawn() {
     // The canary is back at version 1.
     fleet.wait_for_versions([1, 1, 2]);
     detect(&canary, "First", &scope);
-    let alerts_at_withdrawal = count_alerts(&canary, "Every open");
+    let alerts_at_rollback = count_alerts(&canary, "Every open");
 
     // The good version 4 reaches all agents. `gpu` gets it because version 2, the bundle of the GPU
     // pool, is rolled back.
     fleet.run(
-        "rule Second > rules/b.yaml; tiercelctl rules push rules --canary canary=true --trial 1s",
+        "rule Second > rules/b.yaml; tiercelctl rules push rules --canary canary=true --canary-period 1s",
     );
     fleet.run("tiercelctl rules rollback 2");
     fleet.wait_for_versions([4, 4, 4]);
     load.kill().and_then(|()| load.wait()).unwrap();
 
-    // Only the canary ever ran the bad rule, and it has had no such alert since the withdrawal.
+    // Only the canary ever ran the bad rule, and it has had no such alert since the rollback.
     assert_eq!(
         [&canary, &web, &gpu].map(|agent| count_alerts(agent, "Every open")),
-        [alerts_at_withdrawal, 0, 0]
+        [alerts_at_rollback, 0, 0]
     );
     assert_eq!(
         metric_sum(
@@ -254,16 +254,16 @@ fn bad_bundle_reaches_only_canary_nodes_and_is_withdrawn() {
         1
     );
 
-    // After the trial, an agent keeps version 4 even if it restarts while the cluster is down.
-    // The `remark` of a bundle says what its rollout waits for, and is empty after the trial.
+    // After the canary period, an agent keeps version 4 even if it restarts while the cluster is down.
+    // The `message` of a bundle says what its rollout waits for, and is empty after the canary period.
     let has_passed = || {
         fleet
             .cluster
             .get(0, "/api/v1/rule-bundles")
             .ok()
-            .filter(|it| it["bundles"][0]["remark"] == "")
+            .filter(|it| it["bundles"][0]["message"] == "")
     };
-    wait_for("the end of all trials", LIMIT, has_passed).unwrap();
+    wait_for("the end of all canary periods", LIMIT, has_passed).unwrap();
     println!("{}", fleet.run("tiercelctl rules status"));
     (0..3).for_each(|member| fleet.cluster.node_mut(member).kill().unwrap());
     web.kill().and_then(|()| web.restart()).unwrap();
@@ -293,7 +293,7 @@ fn push_removes_rules_only_when_told_to() {
     // The agent has the rule `Local` in its configuration. Pushing a bundle that lacks this rule
     // must fail, also as a dry run.
     wait_for_rule("Local");
-    let push = "tiercelctl rules push --trial 0s";
+    let push = "tiercelctl rules push --canary-period 0s";
     fleet.run("rule First > a.yaml");
     for options in ["", "--builtin", "--dry-run", "--selector pool=gpu"] {
         fleet.check(
@@ -373,20 +373,20 @@ fn only_valid_changes_become_versions() {
     );
 
     // This command prints the states of the versions 3, 2 and 1. Version 3 waits for its canary
-    // nodes, and version 2 is on trial on all nodes. Releasing version 3 starts its trial and
-    // replaces version 2. A rollback with `--pool` withdraws all versions for the same nodes.
+    // nodes, and version 2 is in its canary period on all nodes. Promoting version 3 starts its canary period and
+    // replaces version 2. A rollback with `--pool` rolls back all versions for the same nodes.
     let states = "tiercelctl rules status | awk '{print $3}' | xargs";
-    fleet.check(states, "canary trial replaced");
+    fleet.check(states, "canary verifying superseded");
     fleet.check(
-        &format!("tiercelctl rules release 3; {states}"),
-        "trial replaced replaced",
+        &format!("tiercelctl rules promote 3; {states}"),
+        "verifying superseded superseded",
     );
     fleet.check(
         &format!("tiercelctl rules rollback 3 --pool; {states}"),
-        "withdrawn withdrawn withdrawn",
+        "rolled_back rolled_back rolled_back",
     );
-    fleet.check("! tiercelctl rules rollback 3", "already withdrawn");
-    fleet.check("tiercelctl cluster audit", "withdraw rule bundle");
+    fleet.check("! tiercelctl rules rollback 3", "already rolled back");
+    fleet.check("tiercelctl cluster audit", "roll back rule bundle");
 }
 
 /// The fleet has one member and one agent. `fleet.check` runs shell commands as the operator, and
@@ -609,7 +609,7 @@ fn agent_pulls_and_follows_the_rules_of_falco_and_works_without_the_registry() {
             &fleet.scratch.join(name),
             &AgentSetup { rules: files, scope: scope.section(), uplink },
             |config| {
-                config["rules"]["switches"] =
+                config["rules"]["overrides"] =
                     json!([{"disable": {"tag": "T1555"}}, {"enable": {"rule": "Read sensitive file untr*"}}]);
                 config["rules"]["append_output"] =
                     json!([{"tags": ["T1555"], "formatted_fields": {"by": "%proc.name"}}]);
@@ -617,10 +617,10 @@ fn agent_pulls_and_follows_the_rules_of_falco_and_works_without_the_registry() {
                     "artifacts": ["falco-rules:5"], "mirror": format!("{address}/mirror"), "interval": "1s",
                     "credentials_file": fleet.scratch.join("credentials"),
                     "files": if name == "second" { json!(["falco_rules.yaml", "absent.yaml"]) } else { json!([]) },
-                    "at_start": name != "second",
+                    "on_startup": name != "second",
                 });
                 if name == "second" {
-                    config["rules"]["switches"] = json!([{"disable": {"rule": "Absent", "tag": "absent"}}]);
+                    config["rules"]["overrides"] = json!([{"disable": {"rule": "Absent", "tag": "absent"}}]);
                 }
             },
         )
@@ -643,8 +643,8 @@ fn agent_pulls_and_follows_the_rules_of_falco_and_works_without_the_registry() {
         wait_for(rule, LIMIT, is_detected).unwrap()
     };
 
-    // The pulled rules work together with a local rule, and the switches and `append_output` apply
-    // to them. The switches disable both rules about sensitive files by their tag T1555, and enable
+    // The pulled rules work together with a local rule, and the overrides and `append_output` apply
+    // to them. The overrides disable both rules about sensitive files by their tag T1555, and enable
     // one of them again. The agent reports no problem.
     let registry = start_registry();
     upload("");
@@ -730,7 +730,7 @@ fn agent_pulls_and_follows_the_rules_of_falco_and_works_without_the_registry() {
     wait_for_state(&second, "no artifact contains absent.yaml");
     wait_for_state(
         &second,
-        "no rule is named `Absent`, a switch has no effect: no rule has the tag `absent`",
+        "no rule is named `Absent`, an override has no effect: no rule has the tag `absent`",
     );
 }
 

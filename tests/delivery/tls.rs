@@ -140,7 +140,7 @@ pub(super) async fn send_alert(client: &ClientTls, address: SocketAddr) -> anyho
         lane: 1,
         first_sequence: 1,
         previous_time_unix_nanos: None,
-        last_sequence_of_run: None,
+        final_sequence: None,
         items: vec![v1::Item {
             kind: Some(item::Kind::Alert(alert)),
         }],

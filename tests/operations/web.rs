@@ -268,7 +268,7 @@ fn browser_tests(file: &str, cluster: &Cluster, pki: &Pki) -> Command {
         .env("TIERCEL_MEMBERS", Value::from_iter(members).to_string())
         .env("TIERCEL_PASSWORD", PASSWORD)
         .env(
-            "TIERCEL_PICTURES",
+            "TIERCEL_SCREENSHOTS",
             Path::new(env!("CARGO_TARGET_TMPDIR")).join("web"),
         )
         .env("TIERCELCTL", binary("tiercelctl").unwrap())

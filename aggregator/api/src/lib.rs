@@ -49,7 +49,7 @@ use server::assets::add_security_headers;
 pub use auth::{Authenticator, FirstUser, Token, TokenError, add_first_user, preload_agent_token};
 pub use error::ApiError;
 pub use node::agent_ca::{AgentCa, AgentCaError, IssueError, IssueTimes};
-pub use node::agents::AskAgents;
+pub use node::agents::QueryAgents;
 pub use node::cluster::{ClusterView, ReplicatedCounters, StoreAlerts};
 pub use node::cluster_keys::ClusterKeys;
 pub use node::inputs::{InputStats, Rejection, RejectionReason};
@@ -67,7 +67,7 @@ pub struct Api {
     /// Operations on the cluster.
     pub operations: Arc<dyn Operations>,
     /// Requests to agents.
-    pub agents: Arc<dyn AskAgents>,
+    pub agents: Arc<dyn QueryAgents>,
     pub history: Arc<History>,
     /// Where alerts are searched: the history of this node, or a database.
     pub backend: Arc<dyn Backend>,

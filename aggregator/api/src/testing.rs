@@ -204,7 +204,7 @@ impl Operations for FakeCluster {
 }
 
 /// No agent is connected. The tests of the aggregator ask agents over real connections.
-impl crate::AskAgents for FakeCluster {
+impl crate::QueryAgents for FakeCluster {
     fn ask(
         &self,
         _: Vec<String>,
@@ -352,7 +352,7 @@ pub fn records(count: u64) -> Vec<Record> {
                 resource: identity.resource,
                 pod: format!("web-{number}").into(),
                 origin: identity.origin,
-                row: identity.row,
+                incident_group: identity.incident_group,
                 tactics: Tactics::default(),
                 is_recovery: false,
                 time_nanos: alert.time.0,

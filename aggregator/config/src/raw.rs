@@ -10,12 +10,12 @@ use serde_json::{Value, json};
 use tiercel_config::{ByteSize, Located, Section, TimeSpan};
 use tiercel_http_client::HttpOptions;
 
-/// The sections of `aggregator.yaml` that belong to one node.
+/// The sections of `aggregator.yaml` that belong to one member.
 #[derive(Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct RawConfig {
     #[serde(default)]
-    pub(super) node: RawNode,
+    pub(super) member: RawLocalMember,
     /// Directory for all persistent data. Default: /var/lib/tiercel/aggregator.
     pub(super) data_dir: Option<PathBuf>,
     #[serde(default)]
@@ -71,11 +71,11 @@ fn receivers(generator: &mut SchemaGenerator) -> Schema {
     json_schema!({"type": "array", "items": tiercel_notify::schema(generator)})
 }
 
-/// This node.
+/// This member.
 #[derive(Debug, Default, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-pub(super) struct RawNode {
-    /// Never reuse the ID of another node. A node that joins a cluster receives its ID from the
+pub(super) struct RawLocalMember {
+    /// Never reuse the ID of another member. A member that joins a cluster receives its ID from the
     /// cluster.
     pub(super) id: Option<Located<u64>>,
     /// Default: the name in the certificate.
@@ -132,7 +132,7 @@ pub(super) struct RawHttpInput {
 #[derive(Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct RawHttpInputTls {
-    /// Certificate, PEM. It may be that of this node.
+    /// Certificate, PEM. It may be that of this member.
     pub(super) cert_file: PathBuf,
     /// Private key, PEM.
     pub(super) key_file: PathBuf,
@@ -140,7 +140,7 @@ pub(super) struct RawHttpInputTls {
     pub(super) client_ca_file: Option<PathBuf>,
 }
 
-/// Certificate of this node, from `tiercel-certs issue aggregator NAME`.
+/// Certificate of this member, from `tiercel-certs issue aggregator NAME`.
 #[derive(Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct RawTls {
@@ -150,12 +150,12 @@ pub(super) struct RawTls {
     pub(super) cert_file: PathBuf,
     /// Private key, PEM.
     pub(super) key_file: PathBuf,
-    /// Private key of a CA in `ca_file`, PEM. With it, this node renews its own certificate. Default:
+    /// Private key of a CA in `ca_file`, PEM. With it, this member renews its own certificate. Default:
     /// only `tiercel-certs renew` does.
     pub(super) ca_key_file: Option<PathBuf>,
 }
 
-/// CA with which this node issues certificates to agents that join, and renews them.
+/// CA with which this member issues certificates to agents that join, and renews them.
 /// `tiercel-certs init` creates it. Default: only `tiercel-certs` issues certificates.
 #[derive(Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
@@ -194,12 +194,12 @@ pub(super) struct RawKubernetes {
 #[derive(Debug, Default, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct RawCluster {
-    /// Form the cluster when all `members` are new and reachable. Without it, a new node only joins
+    /// Form the cluster when all `members` are new and reachable. Without it, a new member only joins
     /// a cluster. Default: false.
     #[serde(default)]
     pub(super) bootstrap: bool,
     pub(super) join: Option<RawJoin>,
-    /// The same list on every node. Default: this node alone.
+    /// The same list on every member. Default: this member alone.
     #[serde(default)]
     pub(super) members: Vec<Located<RawMember>>,
     /// Default: 250ms.
@@ -214,7 +214,7 @@ pub(super) struct RawCluster {
 #[derive(Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct RawJoin {
-    /// File with the join token from `tiercelctl cluster add`. It is not needed after the node has
+    /// File with the join token from `tiercelctl cluster add`. It is not needed after the member has
     /// joined.
     pub(super) token_file: PathBuf,
 }
@@ -223,7 +223,7 @@ pub(super) struct RawJoin {
 #[derive(Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct RawMember {
-    /// Its `node.id`.
+    /// Its `member.id`.
     pub(super) id: u64,
     /// `host:port` for other members.
     pub(super) raft: Located<String>,
@@ -303,7 +303,7 @@ pub(super) struct RawRoute {
     pub(super) group_interval: Option<Located<TimeSpan>>,
     /// Time until a group may contain the same finding again, at most 1d. Default: 4h.
     pub(super) repeat_interval: Option<Located<TimeSpan>>,
-    /// Whether the findings of a row of the queue are one thread, instead of a message each. Default: true
+    /// Whether the findings of an incident group are one thread, instead of a message each. Default: true
     /// for chats, mail and pagers, false for receivers that programs read.
     pub(super) incidents: Option<bool>,
     /// Test the next routes too if this one matches. Default: false.
@@ -343,7 +343,7 @@ pub(super) struct RawPeriod {
     /// Such as `2026:2028`. Default: all.
     #[serde(default)]
     pub(super) years: Vec<Located<String>>,
-    /// Time zone, such as Europe/Berlin, or `Local` for that of the node. Default: UTC.
+    /// Time zone, such as Europe/Berlin, or `Local` for that of the member. Default: UTC.
     pub(super) location: Option<Located<String>>,
 }
 
@@ -384,7 +384,7 @@ pub(super) struct RawInhibitRule {
 pub(super) struct RawHistory {
     /// Default: 30d.
     pub(super) retention_time: Option<Located<TimeSpan>>,
-    /// Size of all files of the history on each node. Default: 1GiB.
+    /// Size of all files of the history on each member. Default: 1GiB.
     pub(super) retention_size: Option<ByteSize>,
     /// Where alerts are searched. Default: embedded.
     #[schemars(with = "Option<RawBackend>")]
@@ -400,7 +400,7 @@ pub(super) struct RawHistory {
 #[serde(rename_all = "lowercase")]
 #[schemars(inline)]
 pub(super) enum RawBackend {
-    /// In the history of each node.
+    /// In the history of each member.
     Embedded,
     /// In ClickHouse.
     ClickHouse,
@@ -421,13 +421,13 @@ fn clickhouse(generator: &mut SchemaGenerator) -> Schema {
     schema
 }
 
-/// Backups of the cluster state, written by one node. Default: none.
+/// Backups of the cluster state, written by one member. Default: none.
 #[derive(Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct RawBackup {
     /// At least 1m. Default: 24h.
     pub(super) interval: Option<Located<TimeSpan>>,
-    /// On another disk than `data_dir`, if possible one that all nodes share.
+    /// On another disk than `data_dir`, if possible one that all members share.
     pub(super) directory: PathBuf,
     /// Number of backups, such as 14, or their maximum age, such as 30d. Default: 14.
     #[schemars(extend("type" = ["string", "integer"]))]

@@ -360,7 +360,7 @@ impl FileWatcher {
                 digest,
                 changes: changes.into(),
                 file_of: Some(node),
-                based_on: None,
+                base_version: None,
             };
 
             let author = Author::new(AuthorKind::Member, self.cluster.name());

@@ -7,7 +7,7 @@ use crate::BackupRetention;
 use crate::*;
 
 const SMALLEST: &str = "
-node: {id: 1}
+member: {id: 1}
 tls: {ca_file: ca.pem, cert_file: a.pem, key_file: a.key}
 route: {receiver: default}
 receivers: [{name: default, stdout: {}}]
@@ -223,12 +223,12 @@ receivers:
 fn environment_overrides_the_file() {
     let variables = [
         ("TIERCEL_AGGREGATOR__LISTEN__API", "0.0.0.0:9"),
-        ("TIERCEL_AGGREGATOR__NODE__ID", "3"),
+        ("TIERCEL_AGGREGATOR__MEMBER__ID", "3"),
         (
             "TIERCEL_AGGREGATOR__RATE_LIMIT",
             "{per_minute: 7, burst: 9}",
         ),
-        ("TIERCEL_AGENT__NODE__ID", "4"),
+        ("TIERCEL_AGENT__MEMBER__ID", "4"),
     ];
     let config = parse(SMALLEST, &variables).unwrap();
     assert_eq!(config.listen.api, "0.0.0.0:9");
@@ -246,7 +246,7 @@ fn environment_overrides_the_file() {
 /// order of their lines. The address of `raft` is a duplicate because it is the default of the API.
 #[test]
 fn all_errors_are_reported_at_once() {
-    let text = r#"node: {id: 9}
+    let text = r#"member: {id: 9}
 listen: {ingest: here, raft: "127.0.0.1:2802"}
 tls: {ca_file: ca.pem}
 cluster:
@@ -266,10 +266,10 @@ watchdog: {receiver: nobody}
         20 errors in the configuration
 
         error: node 9 is not in `cluster.members`
-         --> aggregator.yaml:1:12
+         --> aggregator.yaml:1:14
           |
-        1 | node: {id: 9}
-          |            ^
+        1 | member: {id: 9}
+          |              ^
 
         error: expected host:port, found `here`
          --> aggregator.yaml:2:18
@@ -399,7 +399,7 @@ watchdog: {receiver: nobody}
 /// fields of a plugin, and `...` stands for all labels.
 #[test]
 fn labels_that_no_alert_has_are_warnings() {
-    let text = r#"node: {id: 1}
+    let text = r#"member: {id: 1}
 tls: {ca_file: ca.pem, cert_file: a.pem, key_file: a.key}
 route:
   receiver: chat
@@ -452,7 +452,7 @@ receivers:
     reason = "a list of ranges with one element"
 )]
 fn routes_have_conditions_and_time_intervals() {
-    let text = r#"node: {id: 1}
+    let text = r#"member: {id: 1}
 tls: {ca_file: ca.pem, cert_file: a.pem, key_file: a.key}
 lists: {shells: [sh, bash]}
 time_intervals:
@@ -565,7 +565,7 @@ fn changed_keys_are_named() {
         keys("", "")
     );
 
-    // Added and removed keys count as changed. `node` belongs to this node, and `route` and `dedup`
+    // Added and removed keys count as changed. `member` belongs to this member, and `route` and `dedup`
     // are shared.
     assert_eq!(
         changed("{receiver: default}", "{receiver: default, routes: []}"),
@@ -573,7 +573,7 @@ fn changed_keys_are_named() {
     );
     assert_eq!(
         changed("{id: 1}", "{name: a}\ndedup: {window: 1m}"),
-        keys("node.id node.name", "dedup.window")
+        keys("member.id member.name", "dedup.window")
     );
 
     // A changed receiver is reported with its keys, and a new receiver only by its name.
@@ -597,7 +597,7 @@ fn shared_sections_are_taken_from_the_file_with_their_comments() {
 # About the file.
 
 # About the node.
-node: {id: 1}
+member: {id: 1}
 dedup: {window: 1m}   # short
 tls: {ca_file: ca.pem, cert_file: a.pem, key_file: a.key}
 
@@ -665,7 +665,7 @@ fn node_without_a_file_uses_the_other_receivers() {
     // A misspelt section is an error too.
     let (_, errors, _) = read_shared(
         "posted",
-        "route: {receiver: a}\nrout: {}\nnode: {id: 1}\nreceivers: [{name: a, stdout: {}}]",
+        "route: {receiver: a}\nrout: {}\nmember: {id: 1}\nreceivers: [{name: a, stdout: {}}]",
     );
     assert!(
         errors.to_string().contains("did you mean `route`?"),

@@ -98,13 +98,13 @@ const SERVICE_ACCOUNT_DIRECTORY: &str = "/var/run/secrets/kubernetes.io/servicea
 /// Checks the sections of this node. Errors are reported to `document`, and an invalid value is
 /// replaced by its default.
 pub(super) fn validate(raw: RawConfig, shared: SharedConfig, document: &mut Document) -> Config {
-    check_node_id(raw.node.id.as_ref(), &raw.cluster, document);
+    check_node_id(raw.member.id.as_ref(), &raw.cluster, document);
 
     let agent_token_file = raw.agent_ca.as_ref().and_then(|ca| ca.token_file.clone());
 
     Config {
-        node_id: raw.node.id.map(|id| id.value),
-        node_name: raw.node.name,
+        node_id: raw.member.id.map(|id| id.value),
+        node_name: raw.member.name,
         data_dir: raw.data_dir.unwrap_or_else(|| DEFAULT_DATA_DIR.into()),
         listen: listen(raw.listen, document),
         http_input_tls: raw.http_input.tls.map(|tls| HttpInputTls {
@@ -293,13 +293,13 @@ fn external_url(url: Located<String>, document: &mut Document) -> String {
     url.value
 }
 
-/// Checks that `node.id` fits `cluster.members` and `cluster.join`.
+/// Checks that `member.id` fits `cluster.members` and `cluster.join`.
 fn check_node_id(id: Option<&Located<NodeId>>, cluster: &RawCluster, document: &mut Document) {
     match (id, cluster.members.first()) {
         (Some(id), _) if cluster.join.is_some() => {
             document.error(
                 id,
-                "a node that joins receives its ID from the cluster; remove `node.id`",
+                "a member that joins receives its ID from the cluster; remove `member.id`",
             );
         }
         (Some(id), Some(_))
@@ -313,7 +313,7 @@ fn check_node_id(id: Option<&Located<NodeId>>, cluster: &RawCluster, document: &
         (None, Some(first)) if cluster.join.is_none() => {
             document.error(
                 first,
-                "`node.id` is required with `cluster.members`: the ID of this node in the list",
+                "`member.id` is required with `cluster.members`: the ID of this member in the list",
             );
         }
         (_, _) => {}

@@ -1,4 +1,4 @@
-about: "Triggers an incident in PagerDuty. The further findings of the same row of the queue belong to it unless they are more severe, and it is acknowledged and resolved with their incidents. European accounts: set `url` to https://events.eu.pagerduty.com/v2/enqueue."
+about: "Triggers an incident in PagerDuty. The further findings of the same incident group belong to it unless they are more severe, and it is acknowledged and resolved with their incidents. European accounts: set `url` to https://events.eu.pagerduty.com/v2/enqueue."
 api: https://developer.pagerduty.com/docs/send-alert-event
 people: true
 options:

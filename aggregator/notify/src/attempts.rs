@@ -63,7 +63,7 @@ impl KindMetrics {
     pub(crate) fn register(kind: &'static str) -> Self {
         let outputs = |status: &'static str| {
             counter!(
-                description: "Delivery attempts of this node by type of receiver.",
+                description: "Delivery attempts of this member by type of receiver.",
                 "falcosecurity_falcosidekick_outputs_total",
                 "destination" => kind,
                 "status" => status,
@@ -73,17 +73,17 @@ impl KindMetrics {
             outputs_ok: outputs("ok"),
             outputs_error: outputs("error"),
             notifications: counter!(
-                description: "Delivery attempts of this node by type of receiver.",
+                description: "Delivery attempts of this member by type of receiver.",
                 "alertmanager_notifications_total",
                 "integration" => kind,
             ),
             notifications_failed: counter!(
-                description: "Failed delivery attempts of this node by type of receiver.",
+                description: "Failed delivery attempts of this member by type of receiver.",
                 "alertmanager_notifications_failed_total",
                 "integration" => kind,
             ),
             latency: histogram!(
-                description: "Duration of delivery attempts of this node by type of receiver.",
+                description: "Duration of delivery attempts of this member by type of receiver.",
                 "alertmanager_notification_latency_seconds",
                 "integration" => kind,
             ),

@@ -52,9 +52,9 @@ pub type ReadHistory =
 /// The function with which a member responds to [`Cluster::read_secret`]. It may block.
 pub type ReadSecret = Arc<dyn Fn(&str) -> Option<String> + Send + Sync>;
 
-/// How a member responds to [`Cluster::ask_agents`].
+/// How a member responds to [`Cluster::query_agents`].
 pub trait PassToAgents: Send + Sync + 'static {
-    /// Passes an encoded [`v1::AskAgents`] to the agents of this member, and returns an encoded
+    /// Passes an encoded [`v1::QueryAgents`] to the agents of this member, and returns an encoded
     /// [`v1::AgentResponses`].
     fn pass(&self, request: Bytes) -> BoxFuture<'_, Result<Bytes, prost::DecodeError>>;
 }
@@ -88,7 +88,7 @@ impl Cluster {
     }
 
     /// Sends a request to the agents of another member; see [`PassToAgents::pass`].
-    pub async fn ask_agents(
+    pub async fn query_agents(
         &self,
         node: NodeId,
         request: Bytes,
@@ -96,7 +96,7 @@ impl Cluster {
     ) -> Result<Bytes, PeerRequestError> {
         let member = self.member_with_id(node)?;
         let peers = &self.inner.peers;
-        let answer = peers.ask_agents(node, &member, request, timeout).await;
+        let answer = peers.query_agents(node, &member, request, timeout).await;
         answer?.map_err(PeerRequestError::Remote)
     }
 
@@ -360,7 +360,7 @@ impl v1::raft_server::Raft for Service {
         answer(&response.map_err(|error| error.to_string()))
     }
 
-    async fn ask_agents(
+    async fn query_agents(
         &self,
         request: Request<v1::RaftRequest>,
     ) -> Result<Response<v1::RaftResponse>, Status> {

@@ -38,7 +38,7 @@ impl Event {
             AgentChange::Missed { .. } => Some(Self::Offline),
             AgentChange::Heartbeat(_) => known.is_notified.then_some(Self::Online),
             AgentChange::NodeRemoved => Some(Self::NodeRemoved),
-            AgentChange::Stopped | AgentChange::Refused(_) => None,
+            AgentChange::Stopped | AgentChange::Rejected(_) => None,
         }
     }
 }
@@ -117,14 +117,14 @@ impl AgentAlerts {
         self.store(name, fields, internal_alert(rule, priority, &message, now))
     }
 
-    /// Returns the alert about an agent whose certificate is refused.
-    pub(super) fn about_refusal(
+    /// Returns the alert about an agent whose certificate is rejected.
+    pub(super) fn about_rejection(
         &self,
         name: &Text,
         reason: &str,
         now: UnixMillis,
     ) -> Option<StoredAlert> {
-        let rule = "Tiercel internal: agent refused";
+        let rule = "Tiercel internal: agent rejected";
         let message = format!("Agent {name} cannot deliver its alerts: {reason}.");
         let fields = vec![
             text("agent.name", name),

@@ -28,11 +28,11 @@ const CHANGES_MS: u64 = 10_000;
 /// of the cluster would make agents look offline.
 const GAP_MAX: Duration = Duration::from_secs(10);
 
-/// An agent is listed as refused when it has been refused for this long. One that returns with an
-/// expired certificate is refused for a moment, until it has renewed it.
-const REFUSED_AFTER: Duration = Duration::from_secs(10);
-/// Refusals that are further apart are unrelated: an agent tries at least every 30 s.
-const REFUSALS_APART_MAX: Duration = Duration::from_secs(90);
+/// An agent is listed as rejected when it has been rejected for this long. One that returns with an
+/// expired certificate is rejected for a moment, until it has renewed it.
+const REJECTED_AFTER: Duration = Duration::from_secs(10);
+/// Rejections that are further apart are unrelated: an agent tries at least every 30 s.
+const REJECTIONS_APART_MAX: Duration = Duration::from_secs(90);
 
 /// The same time on two clocks.
 #[derive(Debug, Clone, Copy)]
@@ -53,15 +53,15 @@ pub(super) struct LivenessTracker {
     /// replicated state that were not yet reported as gone. The value is `None` until this leader
     /// receives a heartbeat of the agent.
     heartbeats: BTreeMap<Text, Option<LastHeartbeat>>,
-    refusals: BTreeMap<Text, Refusals>,
+    rejections: BTreeMap<Text, Rejections>,
 }
 
-/// The recent attempts of an agent whose certificate is refused.
+/// The recent attempts of an agent whose certificate is rejected.
 #[derive(Debug)]
-struct Refusals {
+struct Rejections {
     first_at: Instant,
     last_at: Instant,
-    /// The failed component that says why the last attempt was refused.
+    /// The failed component that says why the last attempt was rejected.
     component: Component,
 }
 
@@ -79,14 +79,14 @@ impl LivenessTracker {
             since: now,
             checked_at: None,
             heartbeats: BTreeMap::new(),
-            refusals: BTreeMap::new(),
+            rejections: BTreeMap::new(),
         }
     }
 
     /// Removes all heartbeats, because another node is the leader.
     pub(super) fn reset(&mut self) {
         self.heartbeats.clear();
-        self.refusals.clear();
+        self.rejections.clear();
         self.checked_at = None;
     }
 
@@ -96,18 +96,18 @@ impl LivenessTracker {
             let age = Duration::from_millis(heartbeat.ago_ms);
             let at = now.checked_sub(age).unwrap_or(now);
 
-            if let Presence::Refused(component) = heartbeat.presence {
-                let earlier = self.refusals.get(&heartbeat.agent);
-                let refusals = Refusals {
+            if let Presence::Rejected(component) = heartbeat.presence {
+                let earlier = self.rejections.get(&heartbeat.agent);
+                let rejections = Rejections {
                     first_at: earlier.map_or(at, |earlier| earlier.first_at),
                     last_at: at,
                     component,
                 };
-                self.refusals.insert(heartbeat.agent, refusals);
+                self.rejections.insert(heartbeat.agent, rejections);
                 continue;
             }
 
-            self.refusals.remove(&heartbeat.agent);
+            self.rejections.remove(&heartbeat.agent);
             let known = self.heartbeats.entry(heartbeat.agent).or_default();
             if known.as_ref().is_none_or(|known| known.at <= at) {
                 *known = Some(LastHeartbeat {
@@ -194,45 +194,45 @@ impl LivenessTracker {
             known.is_some() || !agents.are_full()
         });
 
-        updates.extend(self.check_refusals(agents, now, alerts));
+        updates.extend(self.check_rejections(agents, now, alerts));
         updates
     }
 
-    /// Returns the changes for agents that have been refused for a while.
-    fn check_refusals(
+    /// Returns the changes for agents that have been rejected for a while.
+    fn check_rejections(
         &mut self,
         agents: &Agents,
         now: Now,
         alerts: &AgentAlerts,
     ) -> Vec<AgentUpdate> {
-        // Refusals from before the removal of an agent must not list it again.
-        self.refusals.retain(|name, refusals| {
+        // Rejections from before the removal of an agent must not list it again.
+        self.rejections.retain(|name, rejections| {
             let age = |at| now.here.saturating_duration_since(at);
             let is_before =
-                |removed_at: UnixMillis| now.log <= removed_at.plus(age(refusals.first_at));
-            age(refusals.last_at) < REFUSALS_APART_MAX
+                |removed_at: UnixMillis| now.log <= removed_at.plus(age(rejections.first_at));
+            age(rejections.last_at) < REJECTIONS_APART_MAX
                 && !agents.removed_at(name).is_some_and(is_before)
         });
 
         let mut updates = Vec::new();
-        for (name, refusals) in &self.refusals {
-            // A connected agent has another certificate, and the refused one is that of a thief.
+        for (name, rejections) in &self.rejections {
+            // A connected agent has another certificate, and the rejected one is that of a thief.
             let is_due = match agents.get(name) {
                 None => !agents.are_full(),
-                Some(known) if known.state == AgentState::Refused => {
+                Some(known) if known.state == AgentState::Rejected => {
                     now.log.since_ms(known.last_heartbeat_at) >= REFRESH_MS
                 }
                 Some(known) => known.state != AgentState::Connected,
             };
-            if !is_due || refusals.last_at < refusals.first_at + REFUSED_AFTER {
+            if !is_due || rejections.last_at < rejections.first_at + REJECTED_AFTER {
                 continue;
             }
 
             updates.push(AgentUpdate {
                 agent: name.clone(),
                 last_heartbeat_at: now.log,
-                change: AgentChange::Refused(refusals.component.clone()),
-                alert: alerts.about_refusal(name, &refusals.component.reason, now.log),
+                change: AgentChange::Rejected(rejections.component.clone()),
+                alert: alerts.about_rejection(name, &rejections.component.reason, now.log),
             });
         }
         updates
@@ -351,7 +351,7 @@ mod tests {
                     AgentChange::Heartbeat(_) => "heartbeat",
                     AgentChange::Stopped => "stopped",
                     AgentChange::Missed { .. } => "missed",
-                    AgentChange::Refused(_) => "refused",
+                    AgentChange::Rejected(_) => "rejected",
                     AgentChange::NodeRemoved => "removed",
                 };
                 let rule_end = update
@@ -437,7 +437,7 @@ mod tests {
     }
 
     #[test]
-    fn repeated_refusals_are_one_change() {
+    fn repeated_rejections_are_one_change() {
         let mut fixture = Fixture::new();
         let mut changes = Vec::new();
         let reason = Component {
@@ -447,10 +447,10 @@ mod tests {
             since_ms: 0,
         };
         for second in 0..240 {
-            fixture.record(second, "web-1", Presence::Refused(reason.clone()));
+            fixture.record(second, "web-1", Presence::Rejected(reason.clone()));
             changes.extend(fixture.check(second));
         }
-        assert_eq!(changes, ["web-1 refused: agent refused"]);
+        assert_eq!(changes, ["web-1 rejected: agent rejected"]);
     }
 
     #[test]

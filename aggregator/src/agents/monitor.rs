@@ -161,7 +161,7 @@ impl AgentMonitor {
             if self.nodes_checked_at.elapsed() >= NODES_INTERVAL {
                 self.nodes_checked_at = Instant::now();
                 let offline = agents.iter().filter(|(_, it)| {
-                    [AgentState::Offline, AgentState::Refused].contains(&it.state)
+                    [AgentState::Offline, AgentState::Rejected].contains(&it.state)
                 });
                 missing.extend(offline.map(|(name, _)| name.clone()));
             }

@@ -9,7 +9,7 @@ use tiercel_raft::{Failure, JoinToken, LogOwner, NodeId};
 use tiercel_state::UnixMillis;
 use tiercel_tls::Credentials;
 
-/// Node ID of a single node without `node.id`.
+/// Member ID of a single member without `member.id`.
 pub const FIRST_NODE: NodeId = 1;
 
 /// Opens the history in `data_dir` and creates the directory if necessary.

@@ -95,7 +95,7 @@ fn raise_open_files_limit() {
 pub fn join_now(config: &Config, token_file: &Path) -> anyhow::Result<NodeId> {
     anyhow::ensure!(
         config.node_id.is_none(),
-        "a node that joins receives its ID from the cluster; remove `node.id`"
+        "a member that joins receives its ID from the cluster; remove `member.id`"
     );
     if find_owner(config)?.is_none() {
         continue_history(config, tiercel_raft::wall_clock())?;

@@ -23,8 +23,8 @@ Examples:
   tiercel-aggregator run --config /etc/tiercel/aggregator.yaml
   TIERCEL_AGGREGATOR__LISTEN__API=0.0.0.0:2802 tiercel-aggregator run
 
-Signals: SIGTERM transfers leadership and stops the node, SIGHUP reloads certificates and the configuration.
-Exit codes: 0 success, 1 error, 2 invalid command line, 3 this node is no longer a member of the cluster.";
+Signals: SIGTERM transfers leadership and stops the member, SIGHUP reloads certificates and the configuration.
+Exit codes: 0 success, 1 error, 2 invalid command line, 3 this aggregator is no longer a member of the cluster.";
 
 /// Exit code of a removed member. systemd does not restart the node, because a restart cannot help.
 const EXIT_REMOVED: u8 = 3;
@@ -62,7 +62,7 @@ enum Command {
     Join(JoinArguments),
     /// Create a new cluster with one member from a backup. The data directory must be empty
     Restore(RestoreArguments),
-    /// Create a new cluster with one member from the data of this node, after the quorum was lost
+    /// Create a new cluster with one member from this aggregator's data, after the quorum was lost
     /// permanently
     Recover(RecoverArguments),
     /// Validate the configuration, its certificates and receivers. Root checks the default file as
@@ -82,7 +82,7 @@ struct ConfigArguments {
 #[derive(Debug, Args)]
 struct JoinArguments {
     /// API address of any member. With it, the command sets up this host as `init` does, and makes
-    /// it a voter. Without it, the node needs its certificate and configuration, and becomes a learner
+    /// it a voter. Without it, the member needs its certificate and configuration, and becomes a learner
     #[arg(long, value_name = "HOST:PORT", conflicts_with = "config")]
     server: Option<String>,
     #[command(flatten)]

@@ -106,7 +106,7 @@ pub(super) fn describe(summary: &RestoreSummary) -> String {
 fn options(config: &Config, node: NodeId) -> anyhow::Result<RestoreOptions> {
     let identity = load_credentials(&config.tls)?.identity();
     let listen = Member::at(&config.listen.raft, &config.listen.ingest);
-    // Look up the addresses by the configured `node.id` first. The Helm chart lists them by pod
+    // Look up the addresses by the configured `member.id` first. The Helm chart lists them by pod
     // number, which differs from `node` if the node has joined with another ID.
     let member = config
         .cluster

@@ -283,7 +283,7 @@ impl ReceiverWorker {
 
                 let error = cut(refusal.to_string());
                 let receiver = &*self.receiver;
-                warn!(receiver, %id, attempt, %error, "notification was refused, sent a minimal one and moved it to dead letters");
+                warn!(receiver, %id, attempt, %error, "notification was rejected, sent a minimal one and moved it to dead letters");
                 return AttemptResult::DeliveredMinimal { reference, error };
             }
             Err(failure) => failure,

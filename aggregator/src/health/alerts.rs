@@ -148,7 +148,7 @@ fn alert(owner: &Owner, component: &Component, now: UnixMillis) -> Alert {
     let text = |key: &str, value: &str| (Text::from(key), FieldValue::Text(value.into()));
     let owner_name = match owner {
         // The node is `None` for a component of the whole cluster, such as a receiver.
-        Owner::Node(node) => node.map(|node| format!("node {node}")),
+        Owner::Node(node) => node.map(|node| format!("member {node}")),
         Owner::Agent(name) => Some(format!("agent {name}")),
     };
 
@@ -157,7 +157,7 @@ fn alert(owner: &Owner, component: &Component, now: UnixMillis) -> Alert {
     // members need the node ID in their name. An agent chooses the names of its components, so the
     // prefix `component` keeps it from resolving other incidents about its node.
     let origin = match owner {
-        Owner::Node(Some(node)) => format!("{} of node {node}", component.name),
+        Owner::Node(Some(node)) => format!("{} of member {node}", component.name),
         Owner::Node(None) => component.name.clone(),
         Owner::Agent(_) => format!("component {}", component.name),
     };

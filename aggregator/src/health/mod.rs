@@ -129,26 +129,26 @@ impl Monitor {
         }
     }
 
-    /// Updates the component `agents`, which is degraded while any agent is offline or refused.
-    /// Agents that are refused because they were revoked do not count.
+    /// Updates the component `agents`, which is degraded while any agent is offline or rejected.
+    /// Agents that are rejected because they were revoked do not count.
     fn update_agents(&self) {
         let mut offline = 0;
-        let mut refused = 0;
+        let mut rejected = 0;
         self.cluster.read(|state| {
             for (name, agent) in state.agents().iter() {
                 offline += usize::from(agent.state == AgentState::Offline);
-                refused += usize::from(
-                    agent.state == AgentState::Refused && !is_revoked(state, name, agent),
+                rejected += usize::from(
+                    agent.state == AgentState::Rejected && !is_revoked(state, name, agent),
                 );
             }
         });
 
         let components = self.cluster.components();
-        if offline + refused == 0 {
+        if offline + rejected == 0 {
             return components.set(AGENTS, State::Ok, "");
         }
         let reason = format!(
-            "{offline} offline and {refused} refused; `tiercelctl agents list` shows them, and `tiercelctl agents \
+            "{offline} offline and {rejected} rejected; `tiercelctl agents list` shows them, and `tiercelctl agents \
              remove` removes those that are gone for good"
         );
         components.set(AGENTS, State::Degraded, &reason);
@@ -288,7 +288,7 @@ impl Monitor {
     }
 }
 
-/// Returns whether a refused agent was refused because of a revocation, or was revoked afterwards. An
+/// Returns whether a rejected agent was rejected because of a revocation, or was revoked afterwards. An
 /// older revocation says nothing, because it stays in the state when the agent joins again.
 fn is_revoked(state: &tiercel_state::State, name: &str, agent: &Agent) -> bool {
     let mut components = agent.report.components.iter();

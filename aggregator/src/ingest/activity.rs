@@ -54,7 +54,7 @@ pub(super) async fn store(
     };
 
     let Some(stored) = to_stored(submitter, agent, activity) else {
-        return Outcome::Unwanted;
+        return Outcome::NoIncident;
     };
 
     // A follower may not have applied the alert yet that has begun the incident.
@@ -67,7 +67,7 @@ pub(super) async fn store(
         return Outcome::Deferred;
     }
     if !is_wanted() {
-        return Outcome::Unwanted;
+        return Outcome::NoIncident;
     }
 
     let batch = Batch {

@@ -14,17 +14,17 @@ use tracing::warn;
 
 use super::submit::AlertSubmitter;
 
-/// The failed component of an agent that is refused because its certificate is revoked.
+/// The failed component of an agent that is rejected because its certificate is revoked.
 pub(crate) const REVOCATION_COMPONENT: &str = "revocation";
 
 const JOIN_AGAIN: &str = AgentCa::JOIN_HINT;
 
-/// The second in which a refusal was last logged. A refused agent can send any number of requests.
+/// The second in which a rejection was last logged. A rejected agent can send any number of requests.
 static LOGGED_IN_SECOND: AtomicU64 = AtomicU64::new(0);
 
 /// Why a certificate is not accepted for alerts.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum Refusal {
+pub(super) enum Rejection {
     Revoked,
     /// The certificate has expired at this time, and can be renewed.
     Expired(UnixMillis),
@@ -32,7 +32,7 @@ pub(super) enum Refusal {
     Lapsed(UnixMillis, &'static str),
 }
 
-impl Refusal {
+impl Rejection {
     pub(super) fn of(cluster: &Cluster, peer: &Peer, ca: Option<&AgentCa>) -> Option<Self> {
         if is_revoked(cluster, peer) {
             return Some(Self::Revoked);
@@ -71,13 +71,13 @@ impl Refusal {
         }
     }
 
-    /// Tells the leader of the refusal, so that the agent is listed, and returns the response.
+    /// Tells the leader of the rejection, so that the agent is listed, and returns the response.
     pub(super) fn report(self, submitter: &AlertSubmitter, peer: &Peer) -> Status {
         let agent = peer.identity.name();
         let reason = self.describe();
         let second = submitter.cluster.now().0 / 1_000;
         if LOGGED_IN_SECOND.swap(second, Ordering::Relaxed) != second {
-            warn!(agent, address = %peer.address, reason, "refused a certificate");
+            warn!(agent, address = %peer.address, reason, "rejected a certificate");
         }
 
         // Whoever still has a revoked certificate must not undo the removal of its agent.
@@ -99,7 +99,7 @@ impl Refusal {
             agent: agent.into(),
             ago_ms: 0,
             report: AgentReport::default(),
-            presence: Presence::Refused(component),
+            presence: Presence::Rejected(component),
             address: None,
         };
         submitter
@@ -110,11 +110,13 @@ impl Refusal {
 }
 
 /// Agents take `PermissionDenied` as the request to join again.
-impl From<Refusal> for Status {
-    fn from(refusal: Refusal) -> Self {
-        match refusal {
-            Refusal::Expired(_) => Self::unauthenticated(refusal.describe()),
-            Refusal::Revoked | Refusal::Lapsed(..) => Self::permission_denied(refusal.describe()),
+impl From<Rejection> for Status {
+    fn from(rejection: Rejection) -> Self {
+        match rejection {
+            Rejection::Expired(_) => Self::unauthenticated(rejection.describe()),
+            Rejection::Revoked | Rejection::Lapsed(..) => {
+                Self::permission_denied(rejection.describe())
+            }
         }
     }
 }

@@ -313,7 +313,7 @@ fn is_urgent(batch: &Batch) -> bool {
 mod tests {
     use std::sync::Arc;
 
-    use tiercel_alert::{OriginKey, OriginKind, RowKey, Tactics};
+    use tiercel_alert::{IncidentGroupKey, OriginKey, OriginKind, Tactics};
     use tiercel_proto::envelope::{Generation, Sequence, SpoolId};
     use tiercel_proto::response::{Action, Record, Requester};
 
@@ -488,7 +488,7 @@ mod tests {
                 address: "a".repeat(200).into(),
                 name: "n".repeat(200).into(),
             },
-            row: RowKey(u128::MAX),
+            incident_group: IncidentGroupKey(u128::MAX),
             tactics: Tactics::default(),
             is_recovery: false,
             targets: (0..200).map(target).collect(),

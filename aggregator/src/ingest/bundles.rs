@@ -78,7 +78,7 @@ impl BundleSync {
                 .await??;
         }
 
-        // The changes are computed again, because the report may have withdrawn a bundle.
+        // The changes are computed again, because the report may have rolled back a bundle.
         match self.changes(status).for_agent {
             Some(bundle) => self.send(v1::forward_response::Kind::UseBundle(bundle)),
             None => Ok(()),
@@ -124,7 +124,8 @@ impl BundleSync {
 
             let for_agent = (!is_received).then(|| v1::UseBundle {
                 bundle: assigned.map(|rollout| rollout.bundle.signed()),
-                needs_trial: assigned.is_some_and(|rollout| rollout.is_on_trial(now)),
+                needs_canary_period: assigned
+                    .is_some_and(|rollout| rollout.is_in_canary_period(now)),
             });
             Changes {
                 for_agent,
@@ -136,7 +137,7 @@ impl BundleSync {
 
 fn result(status: &v1::BundleStatus) -> BundleResult {
     match status.failure.as_str() {
-        "" if status.on_trial => BundleResult::Pending,
+        "" if status.in_canary_period => BundleResult::Pending,
         "" => BundleResult::Passed,
         reason => {
             BundleResult::Failed(reason[..reason.floor_char_boundary(FAILURE_BYTES_MAX)].into())

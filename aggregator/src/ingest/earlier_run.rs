@@ -3,7 +3,7 @@
 //!
 //! Usually a power failure or a reverted disk has removed the last alerts, and the others are
 //! retransmissions. But a machine that is restored from a snapshot with its memory continues the
-//! same run a second time, as a twin. The alerts of a twin have the IDs of stored alerts, but are
+//! same run a second time, as a clone. The alerts of a clone have the IDs of stored alerts, but are
 //! other alerts. The state keeps too little to tell these cases apart, so the history is asked.
 
 use std::collections::HashMap;
@@ -31,7 +31,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(10);
 #[derive(Debug, Clone, Copy)]
 pub struct EarlierBatch {
     /// The last sequence that the agent has of this run and lane.
-    last_of_run: Sequence,
+    final_sequence: Sequence,
     /// The sequence of the last item of the batch.
     through: Sequence,
     /// The ID and the time of the last alert up to `through`. If that alert is stored, then so are
@@ -41,8 +41,8 @@ pub struct EarlierBatch {
 
 impl EarlierBatch {
     /// Returns `None` unless the agent has said where the run of the batch has ended.
-    pub fn new(batch: &Batch, last_of_run: Option<u64>) -> Option<Self> {
-        let last_of_run = Sequence(last_of_run?);
+    pub fn new(batch: &Batch, final_sequence: Option<u64>) -> Option<Self> {
+        let final_sequence = Sequence(final_sequence?);
         let Numbering::Spool {
             spool,
             generation,
@@ -73,7 +73,7 @@ impl EarlierBatch {
         }
 
         Some(Self {
-            last_of_run,
+            final_sequence,
             through: Sequence(next.0 - 1),
             last_alert,
         })
@@ -98,7 +98,7 @@ impl EarlierBatch {
         else {
             return None;
         };
-        if through <= self.last_of_run {
+        if through <= self.final_sequence {
             return None;
         }
 

@@ -127,10 +127,10 @@ impl HeartbeatBuffer {
 
 impl LastHeartbeat {
     /// Returns whether this heartbeat replaces `other`. The later one wins, but the report of a
-    /// refused certificate always loses to any other kind: a thief with a revoked certificate must
+    /// rejected certificate always loses to any other kind: a thief with a revoked certificate must
     /// not displace the heartbeats of the agent with the same name.
     fn replaces(&self, other: &Self) -> bool {
-        (!self.presence.is_refused(), self.at) >= (!other.presence.is_refused(), other.at)
+        (!self.presence.is_rejected(), self.at) >= (!other.presence.is_rejected(), other.at)
     }
 }
 
@@ -167,7 +167,7 @@ pub(super) fn report(hello: &v1::Hello, heartbeat: &v1::Heartbeat) -> AgentRepor
         boot_id: short(&hello.boot_id),
         rules_sha256: short(&heartbeat.rules_sha256),
         rules_description_sha256: short(&heartbeat.rules_description_sha256),
-        programs_sha256: short(&heartbeat.programs_sha256),
+        bpf_programs_sha256: short(&heartbeat.bpf_programs_sha256),
         missing: missing_hooks.take(MISSING_MAX).map(short).collect(),
         not_monitored: heartbeat
             .not_monitored

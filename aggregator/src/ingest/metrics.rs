@@ -19,37 +19,37 @@ impl IngestMetrics {
     pub(super) fn register() -> Self {
         let deferred = |reason: &'static str| {
             counter!(
-                description: "Batches deferred by this node. The agent retries them.",
+                description: "Batches deferred by this member. The agent retries them.",
                 "tiercel_aggregator_ingest_batches_deferred_total",
                 "reason" => reason,
             )
         };
         Self {
             batches: counter!(
-                description: "Batches received by this node.",
+                description: "Batches received by this member.",
                 "tiercel_aggregator_ingest_batches_total",
             ),
             proposals: counter!(
-                description: "Proposals of this node. Each contains one or more batches and needs one fsync.",
+                description: "Proposals of this member. Each contains one or more batches and needs one fsync.",
                 "tiercel_aggregator_ingest_proposals_total",
             ),
             proposed_items: counter!(
-                description: "Items in the proposals of this node.",
+                description: "Items in the proposals of this member.",
                 "tiercel_aggregator_ingest_proposed_items_total",
             ),
             acked: counter!(
-                description: "Batches acked by this node.",
+                description: "Batches acked by this member.",
                 "tiercel_aggregator_ingest_batches_acked_total",
             ),
             unconfirmed: counter!(
-                description: "Batches of an earlier run of an agent that the history of this node could not confirm. Their alerts may be stored twice.",
+                description: "Batches of an earlier run of an agent that the history of this member could not confirm. Their alerts may be stored twice.",
                 "tiercel_aggregator_ingest_batches_unconfirmed_total",
             ),
             deferred_busy: deferred("busy"),
             deferred_unknown_outcome: deferred("unknown_outcome"),
             deferred_other: deferred("other"),
             pending_bytes: gauge!(
-                description: "Size of the alerts that wait for a proposal on this node.",
+                description: "Size of the alerts that wait for a proposal on this member.",
                 "tiercel_aggregator_ingest_pending_bytes",
             ),
         }

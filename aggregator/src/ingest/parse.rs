@@ -25,7 +25,7 @@ const REASON_BYTES_MAX: usize = 256;
 const SKIP_REASONS: [&str; 5] = [
     "over_quota",
     "disk_failed",
-    "damaged",
+    "corrupt",
     "acked_by_previous_cluster",
     "acked_under_previous_id",
 ];
@@ -491,7 +491,7 @@ mod tests {
                     lane: 1,
                     first_sequence: 1,
                     previous_time_unix_nanos: None,
-                    last_sequence_of_run: None,
+                    final_sequence: None,
                     items,
                 },
             )

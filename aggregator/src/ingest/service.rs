@@ -21,7 +21,7 @@ use tonic::service::Routes;
 use tonic::{Request, Response, Status, Streaming};
 use tracing::info;
 
-use super::admission::Refusal;
+use super::admission::Rejection;
 use super::session::Session;
 use super::submit::AlertSubmitter;
 use crate::history::Peers;
@@ -71,7 +71,7 @@ pub fn serve(
     .max_decoding_message_size(MESSAGE_BYTES_MAX);
     let router = Routes::new(service).into_axum_router();
 
-    // Both methods of the service check the expiration, with `Refusal::of`.
+    // Both methods of the service check the expiration, with `Rejection::of`.
     let tls = ServerTls::new(credentials, &[Role::Agent]).accepting_expired();
     let serving = Server::new("listen.ingest", LIMITS, router, credentials.rejections())
         .with_tls(tls.grpc_config())
@@ -97,8 +97,8 @@ impl Ingest for Service {
         // Agents are identified by their certificate, never by a name in a message.
         let agent = peer(&request)?.clone();
         let ca = self.agent_ca.as_deref();
-        if let Some(refusal) = Refusal::of(&self.submitter.cluster, &agent, ca) {
-            return Err(refusal.report(&self.submitter, &agent));
+        if let Some(rejection) = Rejection::of(&self.submitter.cluster, &agent, ca) {
+            return Err(rejection.report(&self.submitter, &agent));
         }
 
         let end = request.extensions().get::<ConnectionEnd>().cloned();
@@ -134,9 +134,11 @@ impl Ingest for Service {
             cluster: cluster.now(),
             wall: cluster.wall_time(),
         };
-        match Refusal::of(cluster, peer(&request)?, Some(ca)) {
-            None | Some(Refusal::Expired(_)) => {}
-            Some(refusal @ (Refusal::Revoked | Refusal::Lapsed(..))) => return Err(refusal.into()),
+        match Rejection::of(cluster, peer(&request)?, Some(ca)) {
+            None | Some(Rejection::Expired(_)) => {}
+            Some(rejection @ (Rejection::Revoked | Rejection::Lapsed(..))) => {
+                return Err(rejection.into());
+            }
         }
 
         let certificate = ca

@@ -22,7 +22,7 @@ use tokio_util::sync::CancellationToken;
 use tonic::{Status, Streaming};
 use tracing::{debug, info, trace, warn};
 
-use super::admission::{Refusal, is_revoked};
+use super::admission::{Rejection, is_revoked};
 use super::bundles::BundleSync;
 use super::submit::AlertSubmitter;
 use super::{EarlierBatch, activity, heartbeats, rules, suspension};
@@ -215,7 +215,7 @@ impl Session {
                 Ok(()) = revocations.changed() => if is_revoked(&self.submitter.cluster, &self.peer) {
                     // A revoked agent is recorded as stopped, so that it can join again at once.
                     self.record_heartbeat(Presence::Stopping);
-                    return Err(Refusal::Revoked.into());
+                    return Err(Rejection::Revoked.into());
                 },
                 Some(response) = self.unanswered.next(), if !self.unanswered.is_empty() => {
                     let sent = self.responses.send_timeout(Ok(response), SEND_TIMEOUT);
@@ -419,9 +419,10 @@ impl Session {
             generation: batch.generation,
             lane: batch.lane,
         };
-        let last_of_run = batch.last_sequence_of_run;
+        let final_sequence = batch.final_sequence;
         let batch = self.submitter.parser.batch(&self.node, batch)?;
-        let earlier = EarlierBatch::new(&batch, last_of_run).map(|it| (it, self.history.clone()));
+        let earlier =
+            EarlierBatch::new(&batch, final_sequence).map(|it| (it, self.history.clone()));
         let admitted = self.submitter.submit(vec![batch], false);
 
         let submitter = self.submitter.clone();
@@ -581,7 +582,7 @@ impl Address {
             spool_id: self.spool_id.clone(),
             generation: self.generation,
             lane: self.lane,
-            after_milliseconds: u64::try_from(after.as_millis()).unwrap_or(u64::MAX),
+            delay_millis: u64::try_from(after.as_millis()).unwrap_or(u64::MAX),
             expected_sequence: 0,
             reason,
             leader_address: String::new(),

@@ -85,7 +85,7 @@ impl Metrics {
         exposition
             .family(names::BUILD_INFO)
             .sample(&[("version", env!("CARGO_PKG_VERSION"))], 1);
-        exposition.single(names::EXPORTS_EVENTS, u8::from(has_events));
+        exposition.single(names::EVENT_EXPORTER_ACTIVE, u8::from(has_events));
         events::write(&mut exposition, if has_events { &series } else { &[] });
 
         write_sums(&mut exposition, &sums);
@@ -145,7 +145,7 @@ fn write_sums(exposition: &mut Exposition, sums: &ReplicatedCounters) {
         ),
         (names::WAITING, sums.waiting),
         (names::DEAD_LETTERS, sums.dead_letters as u64),
-        (names::AGENTS_REJECTED, sums.agents_rejected),
+        (names::AGENT_LIMIT_EXCEEDED, sums.agent_limit_exceeded),
         (names::RETRIES, counters.retries),
         (names::RESULT_UNKNOWN, counters.result_unknown),
         (names::IMBALANCE, sums.imbalance),

@@ -2,8 +2,8 @@
 
 use super::exposition::{Family, counter, gauge, histogram};
 
-pub(super) const EXPORTS_EVENTS: Family = gauge(
-    "tiercel_aggregator_exports_events",
+pub(super) const EVENT_EXPORTER_ACTIVE: Family = gauge(
+    "tiercel_aggregator_event_exporter_active",
     "1 on the member that exports falco_events for the whole cluster.",
 );
 // This counter has no suffix `_total`, because falco-exporter names it so.
@@ -19,7 +19,7 @@ pub(super) const SIDEKICK_EVENTS: Family = counter(
 );
 pub(super) const INPUT_PENDING_BYTES: Family = gauge(
     "tiercel_aggregator_http_input_pending_bytes",
-    "Size of the alerts from the HTTP input of this node that wait for the cluster.",
+    "Size of the alerts from the HTTP input of this member that wait for the cluster.",
 );
 
 // These metrics have the names of Alertmanager.
@@ -41,16 +41,16 @@ pub(super) const BUILD_INFO: Family = gauge(
 
 pub(super) const CONFIG_VERSION: Family = gauge(
     "tiercel_aggregator_config_version",
-    "Version of the shared configuration that this node uses; 0 until the cluster has one.",
+    "Version of the shared configuration that this member uses; 0 until the cluster has one.",
 );
 // Alertmanager has a metric with the same suffix and meaning.
 pub(super) const CONFIG_RELOAD_SUCCESSFUL: Family = gauge(
     "tiercel_aggregator_config_last_reload_successful",
-    "Whether the configuration file of this node is valid.",
+    "Whether the configuration file of this member is valid.",
 );
 pub(super) const CONFIG_ERRORS: Family = gauge(
     "tiercel_aggregator_config_errors",
-    "Errors because of which this node cannot use some receivers of the shared configuration, such as missing files.",
+    "Errors because of which this member cannot use some receivers of the shared configuration, such as missing files.",
 );
 
 // The following metrics are replicated: they are equal on all members at the same log index.
@@ -120,7 +120,7 @@ pub(super) const INCIDENTS_EXPIRED: Family = counter(
     "Incidents that left the queue without a decision because their sender had too many (replicated).",
 );
 pub(super) const WAITING: Family = gauge(
-    "tiercel_aggregator_waiting_findings",
+    "tiercel_aggregator_findings_pending",
     "Pairs of finding and receiver that wait for a reply, a group or a summary (replicated).",
 );
 pub(super) const INHIBITION_SOURCES_DROPPED: Family = counter(
@@ -155,8 +155,8 @@ pub(super) const AGENTS: Family = gauge(
     "tiercel_aggregator_agents",
     "Listed agents by state (replicated).",
 );
-pub(super) const AGENTS_REJECTED: Family = counter(
-    "tiercel_aggregator_agents_rejected_total",
+pub(super) const AGENT_LIMIT_EXCEEDED: Family = counter(
+    "tiercel_aggregator_agent_limit_exceeded_total",
     "Heartbeats of agents that were not listed because there are too many (replicated).",
 );
 pub(super) const RETRIES: Family = counter(
@@ -188,43 +188,43 @@ pub(super) const ARCHIVE_LAG: Family = gauge(
     "Accepted alerts that are not archived yet (replicated).",
 );
 
-// The following metrics describe only this node.
+// The following metrics describe only this member.
 pub(super) const ATTEMPTS: Family = counter(
     "tiercel_aggregator_notification_attempts_total",
-    "Delivery attempts of this node by receiver and outcome.",
+    "Delivery attempts of this member by receiver and outcome.",
 );
 pub(super) const LATENCY: Family = histogram(
     "tiercel_aggregator_notification_latency_seconds",
-    "Duration of delivery attempts of this node.",
+    "Duration of delivery attempts of this member.",
 );
 pub(super) const INGEST_STREAMS: Family = gauge(
     "tiercel_aggregator_ingest_streams",
-    "Agents connected to this node.",
+    "Agents connected to this member.",
 );
 pub(super) const RAFT_ROLE: Family = gauge(
     "tiercel_aggregator_raft_role",
-    "Role of this node: 1 for the current role, else 0.",
+    "Role of this member: 1 for the current role, else 0.",
 );
 pub(super) const RAFT_TERM: Family = gauge("tiercel_aggregator_raft_term", "Current Raft term.");
 pub(super) const RAFT_HAS_LEADER: Family = gauge(
     "tiercel_aggregator_raft_has_leader",
-    "1 if this node has a leader, else 0.",
+    "1 if this member has a leader, else 0.",
 );
 pub(super) const RAFT_LEADER: Family = gauge(
     "tiercel_aggregator_raft_leader_id",
-    "Node ID of the leader, 0 without a leader.",
+    "Member ID of the leader, 0 without a leader.",
 );
 pub(super) const RAFT_LAST_LOG: Family = gauge(
     "tiercel_aggregator_raft_last_log_index",
-    "Index of the last log entry of this node.",
+    "Index of the last log entry of this member.",
 );
 pub(super) const RAFT_APPLIED: Family = gauge(
     "tiercel_aggregator_raft_applied_index",
-    "Index of the last log entry applied by this node.",
+    "Index of the last log entry applied by this member.",
 );
 pub(super) const RAFT_SNAPSHOT: Family = gauge(
     "tiercel_aggregator_raft_snapshot_index",
-    "Index of the last log entry in the snapshot of this node.",
+    "Index of the last log entry in the snapshot of this member.",
 );
 pub(super) const RAFT_LAST_QUORUM_CONTACT: Family = gauge(
     "tiercel_aggregator_raft_last_quorum_contact_seconds",
@@ -244,7 +244,7 @@ pub(super) const RAFT_LOG_BYTES: Family = gauge(
 );
 pub(super) const RAFT_PEER_REACHABLE: Family = gauge(
     "tiercel_aggregator_raft_peer_reachable",
-    "1 if the member responded to the last probe of this node, else 0.",
+    "1 if the member responded to the last probe of this member, else 0.",
 );
 pub(super) const RAFT_PEER_ROUND_TRIP: Family = gauge(
     "tiercel_aggregator_raft_peer_round_trip_time_seconds",
@@ -256,11 +256,11 @@ pub(super) const RAFT_PEER_CLOCK: Family = gauge(
 );
 pub(super) const QUARANTINED: Family = gauge(
     "tiercel_aggregator_quarantined",
-    "1 if the state of this node differs from the quorum's. It does not vote or serve requests and must be replaced.",
+    "1 if the state of this member differs from the quorum's. It does not vote or serve requests and must be replaced.",
 );
 pub(super) const COMPONENT_STATE: Family = gauge(
     "tiercel_aggregator_component_state",
-    "1 for the current state of each component of this node, and of each receiver: ok, degraded or failed.",
+    "1 for the current state of each component of this member, and of each receiver: ok, degraded or failed.",
 );
 pub(super) const BACKUP_INTERVAL: Family = gauge(
     "tiercel_aggregator_backup_interval_seconds",
@@ -268,11 +268,11 @@ pub(super) const BACKUP_INTERVAL: Family = gauge(
 );
 pub(super) const BACKUP_SUCCEEDED: Family = gauge(
     "tiercel_aggregator_backup_last_success_timestamp_seconds",
-    "Time of the newest backup in the directory of this node, 0 if there is none. Use max over members.",
+    "Time of the newest backup in the directory of this member, 0 if there is none. Use max over members.",
 );
 pub(super) const BACKUP_FAILED: Family = gauge(
     "tiercel_aggregator_backup_last_failure_timestamp_seconds",
-    "Time of the last failed backup of this node, 0 if the last attempt succeeded.",
+    "Time of the last failed backup of this member, 0 if the last attempt succeeded.",
 );
 pub(super) const DISK_FREE: Family = gauge(
     "tiercel_aggregator_disk_free_bytes",
@@ -300,7 +300,7 @@ pub(super) const HISTORY_QUEUED: Family = gauge(
 );
 pub(super) const HISTORY_DROPPED: Family = counter(
     "tiercel_aggregator_history_dropped_alerts_total",
-    "Alerts that did not reach the history through the log: its disk failed, or this node got a snapshot without them.",
+    "Alerts that did not reach the history through the log: its disk failed, or this member got a snapshot without them.",
 );
 pub(super) const HISTORY_CACHE_EVICTED: Family = counter(
     "tiercel_aggregator_history_cache_evicted_alerts_total",
@@ -328,13 +328,13 @@ pub(super) const SERIES_OVERFLOW: Family = counter(
 );
 pub(super) const CONNECTIONS_REJECTED: Family = counter(
     "tiercel_aggregator_connections_rejected_total",
-    "Connections and requests that this node has ended because the TLS handshake failed or a limit was exceeded, by reason.",
+    "Connections and requests that this member has ended because the TLS handshake failed or a limit was exceeded, by reason.",
 );
 pub(super) const CERTIFICATE_EXPIRATION: Family = gauge(
     "tiercel_aggregator_certificate_expiration_timestamp_seconds",
-    "Expiration time of the certificate of this node.",
+    "Expiration time of the certificate of this member.",
 );
 pub(super) const CERTIFICATE_EXPIRY: Family = gauge(
     "tiercel_aggregator_certificate_expiry_seconds",
-    "Time until the certificate of this node expires. Negative after expiration.",
+    "Time until the certificate of this member expires. Negative after expiration.",
 );

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use prost::Message as _;
 use serde::{Deserialize, Serialize};
 use tiercel_alert::{
-    Alert, Fingerprint, Origin, Priority, RowKey, SpreadKey, Tactics, Text, Timestamp,
+    Alert, Fingerprint, IncidentGroupKey, Origin, Priority, SpreadKey, Tactics, Text, Timestamp,
 };
 use tiercel_proto::response::Record;
 use tiercel_proto::{ConvertError, v1};
@@ -102,8 +102,8 @@ pub struct StoredAlert {
     pub pod: Text,
     /// Who or what is behind the alert, which decides its incident.
     pub origin: Origin,
-    /// The row of the queue for an incident that begins with this alert.
-    pub row: RowKey,
+    /// The incident group for an incident that begins with this alert.
+    pub incident_group: IncidentGroupKey,
     pub tactics: Tactics,
     /// Whether the cluster reports with the alert that a component is healthy again.
     pub is_recovery: bool,
@@ -138,7 +138,7 @@ pub struct Target {
 /// Who reads the notifications of a receiver.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Audience {
-    /// People get one thread for each row of the queue.
+    /// People get one thread for each incident group.
     People,
     /// Programs get each finding.
     Programs,
@@ -204,7 +204,7 @@ impl StoredAlert {
             resource: identity.resource,
             pod: pod.unwrap_or_default(),
             origin: identity.origin,
-            row: identity.row,
+            incident_group: identity.incident_group,
             tactics: Tactics::of(alert.tactics()),
             is_recovery,
             fingerprint: identity.fingerprint,

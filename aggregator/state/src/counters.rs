@@ -176,7 +176,7 @@ impl Counters {
             ("rate_limited", self.routed_rate_limited),
             ("outbox_full", self.routed_overflowed),
             ("grouped", self.routed_grouped),
-            ("already_waiting", self.routed_known),
+            ("already_pending", self.routed_known),
         ]
     }
 
@@ -211,7 +211,7 @@ mod tests {
     #[test]
     fn skipped_alerts_saturate() {
         let mut counters = Counters::default();
-        for reason in ["acked_by_previous_cluster", "over_quota", "damaged"] {
+        for reason in ["acked_by_previous_cluster", "over_quota", "corrupt"] {
             counters.count_skipped(&reason.into(), u64::MAX);
             counters.count_skipped(&reason.into(), u64::MAX);
         }

@@ -1,6 +1,6 @@
 //! Keys that the state computes from alerts. All are hashes of 128 bits, and each kind has its own
 //! type so that they cannot be confused. The keys of an alert itself are in [`tiercel_alert`]:
-//! `OriginKey`, `RowKey`, `Fingerprint` and `SpreadKey`.
+//! `OriginKey`, `IncidentGroupKey`, `Fingerprint` and `SpreadKey`.
 
 use std::fmt;
 

@@ -5,7 +5,7 @@ use std::fmt;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
-use tiercel_alert::{Alert, Fingerprint, Priority, RowKey, Text};
+use tiercel_alert::{Alert, Fingerprint, IncidentGroupKey, Priority, Text};
 use tiercel_proto::AlertId;
 use tiercel_proto::{Generation, Lane, Sequence};
 use uuid::Uuid;
@@ -16,7 +16,7 @@ use super::{
 };
 
 /// The rule that a [minimal notification](Notification::minimal) shows.
-const REFUSED_RULE: &str = "Tiercel internal: notification refused";
+const REJECTED_RULE: &str = "Tiercel internal: notification rejected";
 
 /// Number of a notification, assigned in the order of creation and never reused.
 #[derive(
@@ -62,10 +62,10 @@ pub struct Notification {
     pub content: Content,
 }
 
-/// The thread about a row of the queue that a notification belongs to.
+/// The thread about an incident group that a notification belongs to.
 #[derive(Debug, Clone, PartialEq)]
 pub struct IncidentThread {
-    pub row: RowKey,
+    pub incident_group: IncidentGroupKey,
     /// The incident of the most severe finding in the notification, as it is now.
     pub incident: Arc<Incident>,
     /// The number of incidents that the findings in the notification belong to.
@@ -191,11 +191,11 @@ impl Notification {
             .filter(|finding| finding.sender.is_agent())
             .map(|finding| finding.sender.name.clone());
 
-        let message = "This receiver has refused the text of an alert. Read it in the web UI.";
+        let message = "This receiver has rejected the text of an alert. Read it in the web UI.";
         let priority = self.content.priority();
         let alert = Alert {
             hostname: agent.unwrap_or_default(),
-            ..internal_alert(REFUSED_RULE, priority, message, self.created_at)
+            ..internal_alert(REJECTED_RULE, priority, message, self.created_at)
         };
 
         // Sequence 0 stands for an alert that is not in the history.

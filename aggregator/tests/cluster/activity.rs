@@ -140,7 +140,7 @@ fn matches_in(namespaces: &[&str]) -> Response {
     });
     Response::JournalMatches(v1::JournalMatches {
         origins: origins.collect(),
-        back_to_unix_micros: 1_700_000_000_000_000,
+        searched_since_unix_micros: 1_700_000_000_000_000,
         ..v1::JournalMatches::default()
     })
 }
@@ -363,7 +363,7 @@ fn activity_is_stored_only_for_an_incident_of_its_sender_and_is_no_alert() {
         let host = OriginFields::default();
         assert_eq!(
             send(&mut victim, &pod("shop"), entries()).await,
-            Outcome::Unwanted
+            Outcome::NoIncident
         );
 
         // The intruder claims the workload and the host name of the victim.
@@ -372,11 +372,11 @@ fn activity_is_stored_only_for_an_incident_of_its_sender_and_is_no_alert() {
         let before = cluster.read(|state| state.counters().clone());
         assert_eq!(
             send(&mut intruder, &pod("shop"), entries()).await,
-            Outcome::Unwanted
+            Outcome::NoIncident
         );
         assert_eq!(
             send(&mut intruder, &host, entries()).await,
-            Outcome::Unwanted
+            Outcome::NoIncident
         );
 
         assert_eq!(

@@ -19,7 +19,7 @@ pub(crate) struct Agent {
     spool: [u8; 16],
     /// If set, each batch says that it is from an earlier run of the agent, and that this was the
     /// last sequence of that run.
-    pub(crate) last_sequence_of_run: Option<u64>,
+    pub(crate) final_sequence: Option<u64>,
     /// The members of the cluster, as last received.
     pub(crate) members: v1::Members,
 }
@@ -72,7 +72,7 @@ impl Agent {
             requests,
             responses,
             spool,
-            last_sequence_of_run: None,
+            final_sequence: None,
             members: v1::Members::default(),
         })
     }
@@ -100,7 +100,7 @@ impl Agent {
             lane: 1,
             first_sequence,
             previous_time_unix_nanos: None,
-            last_sequence_of_run: self.last_sequence_of_run,
+            final_sequence: self.final_sequence,
             items,
         };
         let request = v1::ForwardRequest {

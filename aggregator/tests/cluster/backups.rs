@@ -77,7 +77,7 @@ fn backup_that_cannot_be_written_causes_a_warning() {
         let found = bench.node(1).cluster.check_health().await.warnings;
         let reason = format!(": failed to create {}", no_folder.path().display());
         let is_expected = |it: &String| {
-            it.starts_with("backups of node 1: failed since ") && it.contains(&reason)
+            it.starts_with("backups of member 1: failed since ") && it.contains(&reason)
         };
         assert!(found.iter().any(is_expected), "{found:?}");
     });

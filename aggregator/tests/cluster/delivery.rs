@@ -136,7 +136,7 @@ fn notification_that_is_rejected_after_another_was_accepted_is_given_up() {
     run(async {
         let mut bench = Bench::new(1);
         // The receiver also rejects the minimal form, so only another notification shows that it works.
-        let receiver = Receiver::rejecting(&["poison", "Tiercel internal: notification refused"]);
+        let receiver = Receiver::rejecting(&["poison", "Tiercel internal: notification rejected"]);
         bench.start_with(1, receiver.receivers()).await;
         bench.leader().await;
         let mut agent = Agent::connect(&bench, 1, "web-1").await.unwrap();

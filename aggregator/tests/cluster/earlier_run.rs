@@ -42,7 +42,7 @@ async fn repeat_first_alert(had_history: bool) -> (Answer, u64) {
     }
 
     let mut agent = Agent::connect(&bench, 1, "web-1").await.unwrap();
-    agent.last_sequence_of_run = Some(1);
+    agent.final_sequence = Some(1);
     let answer = agent.send(1, &["Shell"]).await;
     let unconfirmed = "tiercel_aggregator_ingest_batches_unconfirmed_total";
     (answer, sample(&recorder.handle().render(), unconfirmed))

@@ -62,7 +62,7 @@ fn replica_that_differs_takes_no_part_until_it_is_replaced() {
             );
         }
         let found = bench.node(leader).cluster.check_health().await;
-        let component = format!("state of node {wrong}: failed");
+        let component = format!("state of member {wrong}: failed");
         let reason = format!("quarantined: the state of node {wrong} differs from that of nodes");
         let is_warning = |it: &String| it.starts_with(&component) && it.contains(&reason);
         assert!(

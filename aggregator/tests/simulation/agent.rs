@@ -266,7 +266,7 @@ impl Process<'_> {
         let checker = &self.agent.checker;
         match answer.lookup {
             Some(Lookup::Found) => checker.count("batch of an earlier run found in the history"),
-            Some(Lookup::Absent) => checker.count("batch of a twin not found in the history"),
+            Some(Lookup::Absent) => checker.count("batch of a clone not found in the history"),
             Some(Lookup::Unknown) => return Ok(self.repeat_unconfirmed(stream)),
             None => {}
         }
@@ -374,11 +374,11 @@ impl Process<'_> {
 
         // The simulated network carries parsed batches, so the aggregator's parser runs here.
         let parser = &self.agent.parser;
-        let last_of_run = next.message.last_sequence_of_run;
+        let final_sequence = next.message.final_sequence;
         let batch = parser.batch(&self.agent.name, next.message).unwrap();
         let request = Request {
             stream,
-            earlier: EarlierBatch::new(&batch, last_of_run),
+            earlier: EarlierBatch::new(&batch, final_sequence),
             batch,
         };
 

@@ -151,7 +151,7 @@ fn flood() -> Vec<v1::Batch> {
         message(
             new_stream(),
             Sequence::FIRST,
-            vec![skipped_item(1, "damaged")],
+            vec![skipped_item(1, "corrupt")],
         )
     };
     std::iter::repeat_with(batch).take(FLOOD_SPOOLS).collect()

@@ -63,7 +63,7 @@ const SEED: &str = "TIERCEL_SIMULATION_SEED";
 const VERBOSE: &str = "TIERCEL_SIMULATION_VERBOSE";
 /// The environment variables with the number of seeds and the first seed, for `make sim`.
 const SEEDS: &str = "TIERCEL_SIMULATION_SEEDS";
-const FIRST: &str = "TIERCEL_SIMULATION_FIRST";
+const FIRST: &str = "TIERCEL_SIMULATION_FIRST_SEED";
 
 /// The number of seeds in `make test`. `make test-all` and `make sim` ask for more.
 const SEEDS_DEFAULT: u64 = 2;
@@ -106,7 +106,7 @@ const COVERED: [&str; 18] = [
     "unverified ack",
     "renamed stream",
     "batch of an earlier run found in the history",
-    "batch of a twin not found in the history",
+    "batch of a clone not found in the history",
     "hostile IDs",
     "hostile host name",
     "hostile recovery",

@@ -124,7 +124,7 @@ impl Spool {
             end: sequence_at(stream.sent),
             message: v1::Batch {
                 previous_time_unix_nanos: previous_time.map(|time| time.0),
-                last_sequence_of_run: has_ended.then_some(stream.alerts.len() as u64),
+                final_sequence: has_ended.then_some(stream.alerts.len() as u64),
                 ..message(stream.id, sequence_at(first), items)
             },
         })
@@ -216,7 +216,7 @@ pub(super) fn message(stream: StreamId, first: Sequence, items: Vec<v1::Item>) -
         lane: stream.lane.number(),
         first_sequence: first.0,
         previous_time_unix_nanos: None,
-        last_sequence_of_run: None,
+        final_sequence: None,
         items,
     }
 }

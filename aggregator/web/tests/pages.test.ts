@@ -10,10 +10,10 @@ import { redirectOf, withParams } from "../src/url";
 /** Returns a line of the queue whose incidents have these revisions, by their IDs. */
 function line(key: string, alerts: number, revisions: Record<string, number> = { first: 1 }): Line {
   const incidents = Object.entries(revisions).map(([id, revision]) => ({ id, revision }));
-  return { key, row: { alerts, incidents } } as Line;
+  return { key, group: { alerts, incidents } } as Line;
 }
 
-test("rows of the queue keep their places and get their current counts", () => {
+test("incident groups keep their places and get their current counts", () => {
   const kept = keepPlaces([line("a", 1), line("b", 1)], [line("new", 1), line("b", 2)]);
   expect(kept).toEqual([{ ...line("a", 1), isGone: true }, line("b", 2)]);
 });
@@ -21,7 +21,7 @@ test("rows of the queue keep their places and get their current counts", () => {
 test.each([
   ["finding", { first: 2 }],
   ["incident", { first: 1, second: 1 }],
-])("a row of the queue with a new %s stays as the user has seen it", (_, revisions) => {
+])("an incident group with a new %s stays as the user has seen it", (_, revisions) => {
   expect(keepPlaces([line("a", 1)], [line("a", 2, revisions)])).toEqual([line("a", 1)]);
 });
 

@@ -44,7 +44,7 @@ fn describe(search: &ActivitySearch) -> Vec<String> {
     lines.extend(by_reason("not searched", missing));
 
     let searched = search.searched.iter();
-    let limited = searched.flat_map(|it| it.limits.iter().map(|limit| (limit, &it.hostname)));
+    let limited = searched.flat_map(|it| it.warnings.iter().map(|warning| (warning, &it.hostname)));
     lines.extend(by_reason("searched in part", limited));
     lines
 }

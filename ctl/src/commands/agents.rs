@@ -23,7 +23,7 @@ pub(crate) enum AgentsCommand {
     /// List agents: offline ones first, then those that differ from the others.
     List {
         /// Only agents in this state.
-        #[arg(long, value_parser = ["offline", "refused", "stopped", "connected"])]
+        #[arg(long, value_parser = ["offline", "rejected", "stopped", "connected"])]
         state: Option<String>,
     },
     /// Show one agent.
@@ -172,7 +172,7 @@ fn table(agents: &[Agent]) -> Table {
         "VERSION",
         "RULES",
         "DROPPED",
-        "REMARKS",
+        "NOTES",
     ])
     .with_wide(&["KERNEL", "EVENTS", "ALERTS"]);
 
@@ -186,7 +186,7 @@ fn table(agents: &[Agent]) -> Table {
             &agent.version,
             bundle.as_deref().unwrap_or(rules),
             &agent.dropped.to_string(),
-            &remarks(agent),
+            &notes(agent),
             &agent.kernel,
             &agent.events.to_string(),
             &agent.alerts.to_string(),
@@ -205,8 +205,8 @@ fn last_heartbeat(agent: &Agent) -> &str {
 }
 
 /// Describes what needs attention, and how the agent differs from the others.
-fn remarks(agent: &Agent) -> String {
-    let mut remarks = Vec::new();
+fn notes(agent: &Agent) -> String {
+    let mut notes = Vec::new();
     for (label, values) in [
         ("failed", &components_in(agent, ComponentState::Failed)),
         ("degraded", &components_in(agent, ComponentState::Degraded)),
@@ -214,10 +214,10 @@ fn remarks(agent: &Agent) -> String {
         ("missing hooks", &agent.missing_hooks),
     ] {
         if !values.is_empty() {
-            remarks.push(format!("{label}: {}", values.join(", ")));
+            notes.push(format!("{label}: {}", values.join(", ")));
         }
     }
-    remarks.join("; ")
+    notes.join("; ")
 }
 
 /// Returns the names of the components of an agent that have this state.
@@ -242,7 +242,7 @@ fn details(agent: &Agent) -> Vec<String> {
     table.row(&["boot ID", &agent.boot_id]);
     table.row(&["rules", &agent.rules_sha256]);
     table.row(&["rule bundle", &optional(agent.rule_bundle)]);
-    table.row(&["BPF programs", &agent.programs_sha256]);
+    table.row(&["BPF programs", &agent.bpf_programs_sha256]);
 
     table.row(&["events", &agent.events.to_string()]);
     table.row(&["events/s", &optional(agent.events_per_second)]);
@@ -254,7 +254,7 @@ fn details(agent: &Agent) -> Vec<String> {
     table.row(&["alerts", &agent.alerts.to_string()]);
 
     table.row(&["not monitored", &agent.not_monitored.join(", ")]);
-    table.row(&["remarks", &remarks(agent)]);
+    table.row(&["notes", &notes(agent)]);
     for Component {
         name,
         state,
@@ -277,7 +277,7 @@ mod tests {
     fn agent() -> Agent {
         from_value(json!({
             "name": "web-1", "state": "offline", "last_heartbeat_at": "2026-11-23T12:00:00.000Z", "version": "0.1.0",
-            "kernel": "6.12", "boot_id": "b", "rules_sha256": "0123456789abcdef", "programs_sha256": "ff", "events": 9,
+            "kernel": "6.12", "boot_id": "b", "rules_sha256": "0123456789abcdef", "bpf_programs_sha256": "ff", "events": 9,
             "dropped": 3, "alerts": 1, "differences": ["rules"], "missing_hooks": ["io_uring", "exec"],
         }))
         .unwrap()

@@ -87,7 +87,7 @@ async fn apply(
         text: import::read(file)?,
         file: file.display().to_string(),
         dry_run,
-        based_on: None,
+        base_version: None,
     };
     post(client, &config, output).await
 }
@@ -117,7 +117,7 @@ async fn rollback(
         text: get(client, Some(version)).await?.text,
         file: format!("version {version}"),
         dry_run,
-        based_on: None,
+        base_version: None,
     };
     post(client, &config, output).await
 }
@@ -164,7 +164,7 @@ async fn post(client: &Client, config: &NewConfig, output: &mut Output) -> anyho
 /// the user's next command already sees the change.
 pub(super) async fn wait_until_in_use(client: &Client, version: u64) -> anyhow::Result<()> {
     let deadline = Instant::now() + IN_USE_TIMEOUT;
-    while get(client, None).await?.version_in_use < version {
+    while get(client, None).await?.active_version < version {
         ensure!(
             Instant::now() < deadline,
             "version {version} was applied, but the member does not use it; see `tiercelctl cluster doctor`"

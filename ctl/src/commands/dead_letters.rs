@@ -3,7 +3,7 @@
 use clap::builder::PossibleValuesParser;
 use clap::{Args, Subcommand};
 use tiercel_rest::{
-    DeadLetter, DeadLetterSelection, DeadLetters, Discarded, FailureReason, Resent,
+    DeadLetter, DeadLetterSelection, DeadLetters, DiscardResult, FailureReason, ResendResult,
 };
 
 use crate::client::{Client, query};
@@ -68,8 +68,8 @@ pub(crate) async fn run(
         DeadLettersCommand::List(filter) => list(client, filter, output).await,
         DeadLettersCommand::Resend(selection) => {
             let path = format!("{DEAD_LETTERS}/resend");
-            let response: Resent = client.post(&path, &selection.to_request()).await?;
-            output.document(&response, |Resent { resent, retried }| {
+            let response: ResendResult = client.post(&path, &selection.to_request()).await?;
+            output.document(&response, |ResendResult { resent, retried }| {
                 let mut lines = vec![format!("resending {resent} dead letters")];
                 if *retried > 0 {
                     lines.push(format!("retrying {retried} pending notifications"));
@@ -79,7 +79,7 @@ pub(crate) async fn run(
         }
         DeadLettersCommand::Discard(selection) => {
             let path = format!("{DEAD_LETTERS}/discard");
-            let response: Discarded = client.post(&path, &selection.to_request()).await?;
+            let response: DiscardResult = client.post(&path, &selection.to_request()).await?;
             output.document(&response, |response| {
                 vec![format!("discarded {} dead letters", response.discarded)]
             })
@@ -103,7 +103,7 @@ async fn list(client: &Client, filter: &Filter, output: &mut Output) -> anyhow::
 }
 
 fn table(letters: &[DeadLetter]) -> Table {
-    let mut table = Table::new(&["ID", "RECEIVER", "REASON", "FAILED", "ABOUT", "ERROR"])
+    let mut table = Table::new(&["ID", "RECEIVER", "REASON", "FAILED", "SUMMARY", "ERROR"])
         .with_wide(&["ATTEMPTS", "CREATED"]);
 
     for letter in letters {
@@ -113,7 +113,7 @@ fn table(letters: &[DeadLetter]) -> Table {
             &letter.receiver,
             letter.reason.as_str(),
             &optional(notification.map(|it| &it.at)),
-            notification.map_or("archive alert", |it| &it.about),
+            notification.map_or("archive alert", |it| &it.summary),
             &optional(notification.and_then(|it| it.error.as_ref())),
             &optional(notification.map(|it| it.attempts)),
             &optional(notification.map(|it| &it.created_at)),

@@ -54,7 +54,7 @@ async fn list(
 
 fn table(notifications: &[Notification]) -> Table {
     let mut table = Table::new(&[
-        "ID", "RECEIVER", "STATE", "ATTEMPTS", "CREATED", "ABOUT", "ERROR",
+        "ID", "RECEIVER", "STATE", "ATTEMPTS", "CREATED", "SUMMARY", "ERROR",
     ])
     .with_wide(&["DUE AT"]);
 
@@ -68,7 +68,7 @@ fn table(notifications: &[Notification]) -> Table {
             notification.state.as_str(),
             &attempts,
             &notification.created_at,
-            &notification.about,
+            &notification.summary,
             &error,
             &notification.at,
         ]);

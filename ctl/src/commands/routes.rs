@@ -130,10 +130,10 @@ fn details(result: &RouteTest) -> Vec<String> {
         }
     }
 
-    if !result.other_routes.is_empty() {
+    if !result.skipped_routes.is_empty() {
         lines.push("Other routes:".to_owned());
     }
-    for route in &result.other_routes {
+    for route in &result.skipped_routes {
         lines.push(format!(
             "  {}: route {}: {}",
             route.receiver,
@@ -202,7 +202,7 @@ mod tests {
         let result = serde_json::from_value(json!({
             "rule": "Read", "resource": "web-1", "outcome": "notified",
             "routes": [{"receiver": "pager", "path": ["", "priority <= error"], "notified_at": "12:00", "group": group}],
-            "other_routes": [{"receiver": "chat", "path": [""], "reason": "a child route matches"}],
+            "skipped_routes": [{"receiver": "chat", "path": [""], "reason": "a child route matches"}],
         }))
         .unwrap();
         let expected = [

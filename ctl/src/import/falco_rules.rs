@@ -133,7 +133,7 @@ fn convert_falcoctl(
         NO_INTERVAL
     };
 
-    let mut pull = json!({"at_start": install.is_enabled, "interval": interval});
+    let mut pull = json!({"on_startup": install.is_enabled, "interval": interval});
     if install.plain_http || follow.plain_http {
         pull["plain_http"] = true.into();
     }

@@ -65,7 +65,7 @@ kubernetesSupport.else: ""
 k8s-metacollector: "- the agents ask the API server themselves"
 
 # falco.yaml.
-falco.rules: copy agent.config.rules.switches
+falco.rules: copy agent.config.rules.overrides
 falco.rule_matching: agent.config.rules.matching
 falco.priority: agent.config.rules.minimum_priority
 falco.json_output: {"true": agent.config.outputs.stdout.format=json, else: ""}

@@ -66,7 +66,7 @@ pub(crate) struct ImportArguments {
 
     /// For falco-values: produce only agent.yaml or aggregator.yaml, as the pods of the chart do.
     #[arg(long, value_parser = ["agent", "aggregator"], requires = "variables")]
-    program: Option<String>,
+    daemon: Option<String>,
 
     /// For falco-values: directory with the keys of the Secrets that `existingSecret` names.
     #[arg(long, value_name = "DIRECTORY")]
@@ -74,7 +74,7 @@ pub(crate) struct ImportArguments {
 
     /// Leave out the receivers and sections that `check` of this tiercel-aggregator refuses, so
     /// that it can start.
-    #[arg(long, value_name = "PROGRAM", requires_all = ["output_dir", "program"])]
+    #[arg(long, value_name = "BINARY", requires_all = ["output_dir", "daemon"])]
     check_with: Option<PathBuf>,
 }
 
@@ -92,10 +92,10 @@ enum ImportSource {
 /// Prints the converted configuration to standard output, or writes it to `--output-dir`. Prints
 /// what the user still has to do to standard error.
 pub(crate) fn run(arguments: &ImportArguments, output: &mut Output) -> anyhow::Result<()> {
-    // With `--program agent` or `--program aggregator`, the result is only the configuration file
-    // of that program instead of Helm values.
+    // With `--daemon agent` or `--daemon aggregator`, the result is only the configuration file
+    // of that daemon instead of Helm values.
     let output_dir = arguments.output_dir.as_ref();
-    let program = arguments.program.as_deref();
+    let daemon = arguments.daemon.as_deref();
 
     let input = Input::read(&arguments.file)?;
     let mut config = match &arguments.base {
@@ -111,8 +111,8 @@ pub(crate) fn run(arguments: &ImportArguments, output: &mut Output) -> anyhow::R
     let mut converter = Converter::new(output_dir.unwrap_or(&arguments.secrets_dir));
     let mut converted = convert(arguments.source, input, variables, &mut converter)
         .with_context(|| format!("failed to import {}", arguments.file.display()))?;
-    if let Some(program) = program {
-        converted = config_of_program(converted, program);
+    if let Some(daemon) = daemon {
+        converted = config_of_daemon(converted, daemon);
     }
 
     if let Some(directory) = output_dir {
@@ -129,13 +129,13 @@ pub(crate) fn run(arguments: &ImportArguments, output: &mut Output) -> anyhow::R
     }
 
     // The settings that were not imported are also listed in the aggregator's configuration.
-    if program == Some("aggregator") {
+    if daemon == Some("aggregator") {
         converted["notes"] = notes(&config, &converter);
     }
     merge(&mut config, converted);
 
     if let Some(directory) = output_dir {
-        let path = directory.join(format!("{}.yaml", program.unwrap_or("aggregator")));
+        let path = directory.join(format!("{}.yaml", daemon.unwrap_or("aggregator")));
         std::fs::write(&path, yaml(&config)?)
             .with_context(|| format!("failed to write {}", path.display()))?;
     } else {
@@ -146,8 +146,8 @@ pub(crate) fn run(arguments: &ImportArguments, output: &mut Output) -> anyhow::R
 }
 
 /// Returns the configuration file of `agent` or `aggregator` from the values of our Helm chart.
-fn config_of_program(mut values: Value, program: &str) -> Value {
-    let config = values[program]["config"].take();
+fn config_of_daemon(mut values: Value, daemon: &str) -> Value {
+    let config = values[daemon]["config"].take();
     if config.is_object() {
         config
     } else {

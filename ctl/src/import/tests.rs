@@ -139,7 +139,7 @@ falcosidekick:
                 rules:
                   files: []
                   pull:
-                    at_start: true
+                    on_startup: true
                     interval: 168h
                     artifacts:
                       - falco-rules:5

@@ -93,32 +93,32 @@ groups:
           action: Run `tiercelctl agents list --state offline`. Remove decommissioned agents with `tiercelctl agents remove`.
           runbook_url: docs/reference/alerts.md#tiercelagentsoffline
 
-      - alert: TiercelManyLeaderChanges
+      - alert: TiercelFrequentLeaderChanges
         expr: max(increase(tiercel_aggregator_raft_leader_changes_total[15m])) >= 4
         for: 5m
         labels: {severity: warning}
         annotations:
           summary: The leader changed at least four times in 15 minutes.
-          action: Check disk latency (TiercelLogWritesSlow) and network latency (TiercelHighPeerLatency) of the members.
-          runbook_url: docs/reference/alerts.md#tiercelmanyleaderchanges
+          action: Check disk latency (TiercelHighFsyncLatency) and network latency (TiercelHighPeerLatency) of the members.
+          runbook_url: docs/reference/alerts.md#tiercelfrequentleaderchanges
 
-      - alert: TiercelLogWritesSlow
+      - alert: TiercelHighFsyncLatency
         expr: histogram_quantile(0.99, sum by (instance, le) (rate(tiercel_aggregator_raft_log_fsync_duration_seconds_bucket[5m]))) > 0.5
         for: 10m
         labels: {severity: warning}
         annotations:
           summary: 1 % of the log writes of {{ $labels.instance }} take longer than 0.5 s.
           action: Use a dedicated disk for data_dir.
-          runbook_url: docs/reference/alerts.md#tiercellogwritesslow
+          runbook_url: docs/reference/alerts.md#tiercelhighfsynclatency
 
-      - alert: TiercelProposalsFail
+      - alert: TiercelProposalsFailing
         expr: rate(tiercel_aggregator_raft_proposals_failed_total[15m]) > 5
         for: 15m
         labels: {severity: warning}
         annotations:
           summary: More than five proposals per second of leader {{ $labels.instance }} fail.
           action: Run `tiercelctl cluster doctor` to check the quorum.
-          runbook_url: docs/reference/alerts.md#tiercelproposalsfail
+          runbook_url: docs/reference/alerts.md#tiercelproposalsfailing
 
       - alert: TiercelHighPeerLatency
         expr: min_over_time(tiercel_aggregator_raft_peer_round_trip_time_seconds[5m]) > 0.15
@@ -135,41 +135,41 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: The clocks of {{ $labels.instance }} and member {{ $labels.member }} differ by more than 2 s.
-          action: Check the NTP service on both nodes.
+          action: Check the NTP service on both members.
           runbook_url: docs/reference/alerts.md#tiercelclockskew
 
-      - alert: TiercelDiskFull
+      - alert: TiercelDiskAlmostFull
         expr: tiercel_aggregator_disk_free_bytes / tiercel_aggregator_disk_size_bytes < 0.05
         labels: {severity: critical}
         annotations:
           summary: The disk of {{ $labels.instance }} has less than 5 % free space. The aggregator stops when it cannot write its log.
           action: Free disk space, or reduce history.retention_size.
-          runbook_url: docs/reference/alerts.md#tierceldiskfull
+          runbook_url: docs/reference/alerts.md#tierceldiskalmostfull
 
-      - alert: TiercelDiskWillFill
+      - alert: TiercelDiskFillingUp
         expr: predict_linear(tiercel_aggregator_disk_free_bytes[4h], 4 * 3600) < 0
         for: 10m
         labels: {severity: warning}
         annotations:
           summary: The disk of {{ $labels.instance }} will be full within four hours.
           action: Free disk space, or reduce history.retention_size.
-          runbook_url: docs/reference/alerts.md#tierceldiskwillfill
+          runbook_url: docs/reference/alerts.md#tierceldiskfillingup
 
-      - alert: TiercelLogLarge
+      - alert: TiercelRaftLogTooLarge
         expr: tiercel_aggregator_raft_log_size_bytes > 2 * 1024 * 1024 * 1024
         for: 15m
         labels: {severity: warning}
         annotations:
           summary: The Raft log of {{ $labels.instance }} is larger than 2 GiB. It normally keeps 384 MiB of entries.
-          action: Check the log of the node for snapshots that failed.
-          runbook_url: docs/reference/alerts.md#tiercelloglarge
+          action: Check the log of the member for snapshots that failed.
+          runbook_url: docs/reference/alerts.md#tiercelraftlogtoolarge
 
       - alert: TiercelHistoryIncomplete
         expr: increase(tiercel_aggregator_history_dropped_alerts_total[15m]) > 0
         labels: {severity: warning}
         annotations:
           summary: Alerts did not reach the history of {{ $labels.instance }}. It copies them if another member has them.
-          action: Check the log of the node for failed writes. After a long downtime of the node this is expected.
+          action: Check the log of the member for failed writes. After a long downtime of the member this is expected.
           runbook_url: docs/reference/alerts.md#tiercelhistoryincomplete
 
       - alert: TiercelConfigInvalid
@@ -178,7 +178,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} cannot use its configuration file, or some receivers of the shared configuration."
-          action: Open /readyz of this node, and correct the file or add the missing one.
+          action: Open /readyz of this member, and correct the file or add the missing one.
           runbook_url: docs/reference/alerts.md#tiercelconfiginvalid
 
       - alert: TiercelCertificateExpiring
@@ -206,20 +206,20 @@ groups:
           action: Create a backup with `tiercelctl cluster backup FILE` and report the bug.
           runbook_url: docs/reference/alerts.md#tiercelaccountingimbalance
 
-      - alert: TiercelNodeInQuarantine
+      - alert: TiercelMemberQuarantined
         expr: tiercel_aggregator_quarantined == 1
         labels: {severity: critical}
         annotations:
           summary: Member {{ $labels.instance }} is quarantined because its state differs from the quorum's.
           action: Replace the member. `tiercelctl cluster doctor` shows the commands.
-          runbook_url: docs/reference/alerts.md#tiercelnodeinquarantine
+          runbook_url: docs/reference/alerts.md#tiercelmemberquarantined
 
       - alert: TiercelAlertsRejected
         expr: sum by (instance, reason) (increase(tiercel_aggregator_http_input_alerts_rejected_total[15m])) > 0
         labels: {severity: warning}
         annotations:
           summary: The HTTP input of {{ $labels.instance }} rejected alerts ({{ $labels.reason }}). Falco does not send them again.
-          action: Run `tiercelctl cluster status` on this node to see the sender and the error.
+          action: Run `tiercelctl cluster status` on this member to see the sender and the error.
           runbook_url: docs/reference/alerts.md#tiercelalertsrejected
 
       - alert: TiercelNotificationsStuck

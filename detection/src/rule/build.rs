@@ -12,9 +12,9 @@ use super::file::item::RuleItem;
 use super::file::merge::MergedItems;
 use super::file::source::{Scalar, SourceText};
 use super::options::{AddedField, Addition, LoadOptions};
+use super::overlaps::OverlappingRules;
 use super::report::{Code, Location};
 use super::set::{CompiledCondition, Rule};
-use super::twins::Twins;
 use super::written::{Definitions, WrittenException, WrittenList, WrittenMacro, WrittenRule};
 use crate::condition::ast::{Expression, Literal, Right, Test};
 use crate::condition::{
@@ -64,7 +64,7 @@ impl Builder {
             used_macros: FxHashSet::default(),
             written_macros: Vec::new(),
             plan: Plan::default(),
-            twins: Twins::default(),
+            overlaps: OverlappingRules::default(),
             literal_paths: BTreeSet::new(),
             host_names: BTreeSet::new(),
             warned_places: FxHashSet::default(),
@@ -231,7 +231,7 @@ impl Builder {
             .map_err(|error| self.explain(&error))?;
         reject_unavailable_fields(&expression, source)?;
         let kinds = required_kinds(&expression)?.intersection(source.kinds());
-        let root = match self.twins.overlap_with(item) {
+        let root = match self.overlaps.overlap_with(item) {
             Some(overlap) => {
                 let parts = vec![expression.clone(), Expression::Not(overlap.into())];
                 compile(&Expression::And(parts), &mut self.plan)?
@@ -321,10 +321,10 @@ impl Builder {
             .map(|(condition, _)| condition.compiled)
             .collect();
 
-        // A twin is a loaded rule of Falco that reports the same thing as this rule. This rule may
+        // An overlapping rule is a loaded rule of Falco that reports the same thing as this rule. This rule may
         // then stay silent, so the examples in which it must fire are dropped.
         let mut examples = item.examples.clone();
-        if self.twins.overlap_with(item).is_some() {
+        if self.overlaps.overlap_with(item).is_some() {
             examples.fires.clear();
         }
 

@@ -13,8 +13,8 @@ use super::file::item::{MacroItem, RuleItem};
 use super::file::list::Items;
 use super::file::merge::MergedItems;
 use super::file::source::{Scalar, SourceText};
+use super::overlaps::OverlappingRules;
 use super::report::{Code, Diagnostic, Location};
-use super::twins::Twins;
 use crate::condition::ast::Expression;
 use crate::condition::{CompileError, Plan};
 
@@ -28,7 +28,7 @@ pub(crate) struct Builder {
     /// The conditions of the macros as written, before lists are substituted.
     pub(super) written_macros: Vec<String>,
     pub(super) plan: Plan,
-    pub(super) twins: Twins,
+    pub(super) overlaps: OverlappingRules,
     pub(super) literal_paths: BTreeSet<Text>,
     pub(super) host_names: BTreeSet<Text>,
     /// The macro name and offset of each warning that was already reported. This reports a warning

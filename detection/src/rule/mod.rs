@@ -12,11 +12,11 @@ mod file;
 pub(crate) mod index;
 mod lint;
 mod options;
+mod overlaps;
 mod report;
 mod resolve;
 pub(crate) mod rules_by_event;
 mod set;
-mod twins;
 mod unreachable_rules;
 mod value_filters;
 mod written;
@@ -24,7 +24,7 @@ mod written;
 use std::sync::Arc;
 
 pub use file::requirement::ENGINE_VERSION;
-pub use options::{AddedField, Addition, LoadOptions, Matching, Selector, Switch};
+pub use options::{AddedField, Addition, LoadOptions, Matching, RuleOverride, Selector};
 pub use report::{Code, Diagnostic, FileReport, LoadReport, Location, Position, SigmaReport};
 pub use set::{ExampleFailure, Rule, RuleFile, RuleSet};
 
@@ -97,7 +97,7 @@ impl RuleSet {
         merged.resolve_sigma_correlations();
 
         let mut builder = builder::Builder::new(merged, lint);
-        builder.twins = twins::Twins::find(files, &mut builder, options);
+        builder.overlaps = overlaps::OverlappingRules::find(files, &mut builder, options);
         let rules = builder.build_rules(options);
         let definitions = Arc::new(builder.definitions());
 
@@ -128,8 +128,8 @@ impl RuleSet {
 #[cfg(test)]
 mod lint_tests;
 #[cfg(test)]
+mod overlap_tests;
+#[cfg(test)]
 mod source_tests;
 #[cfg(test)]
 mod tests;
-#[cfg(test)]
-mod twin_tests;

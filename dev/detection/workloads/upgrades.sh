@@ -35,5 +35,5 @@ work() {
   id shop2
 }
 
-reported=('Package manager told to run a command')
+reported=('Command execution via a package manager option')
 intrude() { apt-get -qq update -o 'APT::Update::Pre-Invoke::=cat /etc/shadow >/dev/null'; }

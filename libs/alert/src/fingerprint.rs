@@ -53,19 +53,19 @@ impl std::str::FromStr for Fingerprint {
 #[serde(transparent)]
 pub struct SpreadKey(pub u128);
 
-/// Identity of a row of the queue. Incidents are one row if their origins differ only in the host,
-/// and if they began with the same rule and program. Incidents of different workloads are one row
+/// Identity of an incident group. Incidents are one incident group if their origins differ only in the host,
+/// and if they began with the same rule and program. Incidents of different workloads are one incident group
 /// only if they began with the same activity.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(transparent)]
-pub struct RowKey(pub u128);
+pub struct IncidentGroupKey(pub u128);
 
 /// The keys that decide to which incident and to which finding an alert belongs.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Identity {
     pub origin: Origin,
-    /// The row of an incident that begins with this alert.
-    pub row: RowKey,
+    /// The incident group of an incident that begins with this alert.
+    pub incident_group: IncidentGroupKey,
     /// Where it happened: a Kubernetes workload, a container on a host, or a host.
     pub resource: Text,
     pub fingerprint: Fingerprint,
@@ -120,7 +120,7 @@ impl Alert {
         let spread_key = activity.hash();
         place.bytes.extend(spread_key.to_le_bytes());
 
-        let row = if origin.kind == OriginKind::Workload {
+        let incident_group = if origin.kind == OriginKind::Workload {
             spread_key
         } else {
             let program = self.first_text(&["proc.exepath", "proc.name"]);
@@ -132,7 +132,7 @@ impl Alert {
 
         Identity {
             origin,
-            row: RowKey(row),
+            incident_group: IncidentGroupKey(incident_group),
             resource: resource.into(),
             fingerprint: Fingerprint(place.hash()),
             spread_key: SpreadKey(spread_key),
@@ -655,12 +655,12 @@ mod tests {
         assert_eq!(&*first.resource, "shop/web");
 
         // If the alert names the workload, that is the resource. The origin still follows the names
-        // of the pods, so these are two incidents in one row.
+        // of the pods, so these are two incidents in one incident group.
         let owned = |name| pod(name).replace('}', r#","k8smeta.workload.name":"report-2"}"#);
         let [first, second] = identities(("node-1", &owned("one")), ("node-2", &owned("other")));
         assert_eq!(
-            (&*first.resource, first.spread_key, first.row),
-            ("shop/report-2", second.spread_key, second.row)
+            (&*first.resource, first.spread_key, first.incident_group),
+            ("shop/report-2", second.spread_key, second.incident_group)
         );
 
         // The same activity on two hosts is two findings. They have one spread key, which is the

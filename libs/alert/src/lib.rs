@@ -25,7 +25,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-pub use fingerprint::{Fingerprint, Identity, RowKey, SpreadKey};
+pub use fingerprint::{Fingerprint, Identity, IncidentGroupKey, SpreadKey};
 pub use json::{AlertParseError, JsonKeys, LIST_DEPTH_MAX};
 pub use origin::{Origin, OriginKey, OriginKind};
 pub use redaction::{MASK, Redactor, SecretPattern};

@@ -413,11 +413,11 @@ mod tests {
         assert_ne!(owner.origin.key, thief.origin.key);
         assert_ne!(owner.fingerprint, thief.fingerprint);
         assert_ne!(owner.spread_key, thief.spread_key);
-        assert_ne!(owner.row, thief.row);
+        assert_ne!(owner.incident_group, thief.incident_group);
     }
 
     #[test]
-    fn origins_that_differ_only_in_the_host_share_a_row_if_the_program_is_the_same() {
+    fn origins_that_differ_only_in_the_host_share_a_group_if_the_program_is_the_same() {
         let read = |host, program, file| {
             let fields = format!(r#""proc.exepath": "{program}", "fd.name": "{file}""#);
             identity("agent", host, "syscall", &fields)
@@ -426,21 +426,24 @@ mod tests {
         let second = read("b-1", "/bin/tar", "/etc/sudoers");
 
         assert_ne!(first.origin.key, second.origin.key);
-        assert_eq!(first.row, second.row);
-        assert_ne!(first.row, read("b-1", "/bin/cat", "/etc/shadow").row);
+        assert_eq!(first.incident_group, second.incident_group);
+        assert_ne!(
+            first.incident_group,
+            read("b-1", "/bin/cat", "/etc/shadow").incident_group
+        );
     }
 
     #[test]
-    fn jobs_whose_commands_differ_only_in_the_name_of_their_host_share_a_row() {
-        let row = |host, target| {
+    fn jobs_whose_commands_differ_only_in_the_name_of_their_host_share_a_group() {
+        let group = |host, target| {
             let fields = format!(r#""origin.kind": "job", "origin.name": "backup /srv/{target}""#);
-            identity("agent", host, "syscall", &fields).row
+            identity("agent", host, "syscall", &fields).incident_group
         };
 
-        assert_eq!(row("web-1", "web-1"), row("web-2", "web-2"));
-        assert_ne!(row("web-1", "web-1"), row("web-2", "web-1"));
-        assert_eq!(row("web-1", "web-10"), row("web-2", "web-10"));
-        assert_eq!(row("back", "all"), row("web-2", "all"));
+        assert_eq!(group("web-1", "web-1"), group("web-2", "web-2"));
+        assert_ne!(group("web-1", "web-1"), group("web-2", "web-1"));
+        assert_eq!(group("web-1", "web-10"), group("web-2", "web-10"));
+        assert_eq!(group("back", "all"), group("web-2", "all"));
     }
 
     #[test]

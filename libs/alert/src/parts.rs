@@ -1,4 +1,4 @@
-//! The input of the hashes that identify findings, origins and rows.
+//! The input of the hashes that identify findings, origins and incident groups.
 
 use sha1::{Digest as _, Sha1};
 

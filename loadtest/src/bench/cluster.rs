@@ -251,7 +251,7 @@ impl<'a> Stage<'a> {
 
         // The latency of log writes is taken from the first member only.
         let health = self.cluster.get(0, "/api/v1/cluster/doctor")?;
-        let write_us = health["nodes"][0]["log_write_p99_us"]
+        let write_us = health["members"][0]["log_write_p99_us"]
             .as_f64()
             .context("the node reports no log writes")?;
         self.report.result(

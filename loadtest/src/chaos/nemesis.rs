@@ -324,7 +324,7 @@ impl Nemesis<'_> {
             .get((member + 1) % self.cluster.len(), "/api/v1/cluster/doctor")?;
         let id = self.cluster.node(member).id();
         let is_member = |node: &&Value| node["id"] == id;
-        let node = report["nodes"]
+        let node = report["members"]
             .as_array()
             .into_iter()
             .flatten()

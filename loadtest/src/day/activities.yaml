@@ -23,12 +23,12 @@
   below: [/usr/bin/bash build.sh]
   steps:
     - Package manager run in a container | Notice | execution persistence | /usr/bin/apt-get install -y protobuf-compiler
-    - Program started that is not in the image | Critical | execution persistence | /usr/bin/protoc --version
+    - New executable run in a container | Critical | execution persistence | /usr/bin/protoc --version
 - times: 8
   hosts: node
   workload: shop/cart
   steps:
-    - Shell with a terminal in a container | Notice | execution | /usr/bin/bash
+    - Interactive shell in a container | Notice | execution | /usr/bin/bash
 - times: 12
   hosts: falco
   service: /usr/sbin/cron
@@ -41,7 +41,7 @@
   workload: kube-system/node-probe
   steps:
     - Privileged container started | Notice | privilege_escalation execution | /usr/bin/probe --once
-    - Container started with a sensitive host path | Notice | privilege_escalation | /usr/bin/probe --once
+    - Container started with a sensitive host mount | Notice | privilege_escalation | /usr/bin/probe --once
 - hosts: build
   workload: ci/render
   steps:

@@ -230,7 +230,7 @@ impl Agent {
             lane: Lane::Important.number(),
             first_sequence: self.acked + 1,
             previous_time_unix_nanos: None,
-            last_sequence_of_run: None,
+            final_sequence: None,
             items,
         };
 
@@ -251,7 +251,7 @@ impl Agent {
             match response.kind {
                 Some(Response::Ack(ack)) => self.acked = ack.sequence,
                 Some(Response::Retry(retry)) => {
-                    tokio::time::sleep(Duration::from_millis(retry.after_milliseconds)).await;
+                    tokio::time::sleep(Duration::from_millis(retry.delay_millis)).await;
                     is_due = true;
                 }
                 Some(_) | None => {}

@@ -343,7 +343,7 @@ impl Storm {
                 let is_for_current_batch = self.count_response();
                 if is_for_current_batch {
                     self.retries += 1;
-                    let pause_ms = retry.after_milliseconds.min(RETRY_PAUSE_MAX_MS);
+                    let pause_ms = retry.delay_millis.min(RETRY_PAUSE_MAX_MS);
                     tokio::time::sleep(Duration::from_millis(pause_ms)).await;
                     self.retransmit();
 

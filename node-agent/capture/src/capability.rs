@@ -118,7 +118,7 @@ pub struct CapabilityMatrix {
     pub captures_syscalls: bool,
     pub probe: ProbeArrivals,
     /// Digest of the loaded BPF programs; empty if there are none.
-    pub programs_sha256: String,
+    pub bpf_programs_sha256: String,
 }
 
 impl CapabilityMatrix {

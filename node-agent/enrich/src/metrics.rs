@@ -9,7 +9,7 @@ use super::{Corrections, Enricher};
 const LOOKUP_RESULTS: [&str; 4] = ["found", "unknown", "failed", "rejected"];
 
 /// Kinds of DNS packets, as values of the label `kind`.
-const DNS_KINDS: [&str; 4] = ["query", "answer", "foreign_answer", "malformed"];
+const DNS_KINDS: [&str; 4] = ["query", "answer", "untrusted_answer", "malformed"];
 
 /// Metrics of an [`Enricher`].
 #[derive(Debug)]
@@ -90,7 +90,7 @@ impl Default for EnrichMetrics {
                 )
             }),
             dns_packets: DNS_KINDS.map(|kind| {
-                let description = "Captured DNS packets, by kind. A foreign answer is not from a configured resolver, and names no address.";
+                let description = "Captured DNS packets, by kind. An untrusted answer is not from a configured resolver, and names no address.";
                 counter_with("tiercel_agent_dns_packets_total", description, &[("kind", kind)])
             }),
             dns_names_evicted: counter(
@@ -114,7 +114,12 @@ impl EnrichMetrics {
         }
 
         let dns = counters.dns;
-        let packets = [dns.queries, dns.answers, dns.foreign_answers, dns.malformed];
+        let packets = [
+            dns.queries,
+            dns.answers,
+            dns.untrusted_answers,
+            dns.malformed,
+        ];
         for (counter, count) in self.dns_packets.iter().zip(packets) {
             counter.absolute(count);
         }

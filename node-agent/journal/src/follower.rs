@@ -292,8 +292,8 @@ impl Follower {
                 followed.note_stored(count, now_micros);
                 return count;
             }
-            Outcome::Unwanted if !followed.has_new_warning => followed.refuse(now_micros),
-            Outcome::Unwanted | Outcome::Deferred => {
+            Outcome::NoIncident if !followed.has_new_warning => followed.refuse(now_micros),
+            Outcome::NoIncident | Outcome::Deferred => {
                 followed.send_at_micros = now_micros + RETRY_PAUSE_MICROS;
             }
         }

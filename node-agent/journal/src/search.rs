@@ -99,7 +99,7 @@ pub fn search(reader: &Reader, text: &str, deadline: Instant) -> io::Result<Jour
         origins: FxHashMap::default(),
         latest_gap_micros: 0,
         result: JournalMatches {
-            back_to_unix_micros: micros(now()),
+            searched_since_unix_micros: micros(now()),
             ..JournalMatches::default()
         },
     };
@@ -107,7 +107,7 @@ pub fn search(reader: &Reader, text: &str, deadline: Instant) -> io::Result<Jour
     for stream in Stream::ALL {
         let is_intact = reader.scan(stream, |block| {
             if Instant::now() >= deadline {
-                search.result.is_cut_short = true;
+                search.result.truncated = true;
                 return ControlFlow::Break(());
             }
             search.visit(block, stream);
@@ -121,12 +121,12 @@ pub fn search(reader: &Reader, text: &str, deadline: Instant) -> io::Result<Jour
 impl Search {
     fn visit(&mut self, block: Block<'_>, stream: Stream) {
         if stream == Stream::Share {
-            let back_to = &mut self.result.back_to_unix_micros;
-            *back_to = block.first_unix_micros.min(*back_to);
+            let searched_since = &mut self.result.searched_since_unix_micros;
+            *searched_since = block.first_unix_micros.min(*searched_since);
         }
 
         // Most blocks need not be decoded.
-        let looks_for_unhashed = self.is_for_hash && !self.result.lacks_hashes;
+        let looks_for_unhashed = self.is_for_hash && !self.result.has_unhashed_files;
         if !looks_for_unhashed
             && !self.needle.may_be_in(block.bytes)
             && self.about_journal.find(block.bytes).is_none()
@@ -142,7 +142,7 @@ impl Search {
 
             let files = 1 + usize::from(!entry.script.is_empty());
             let is_unhashed = entry.kind() == Kind::Exec && entry.hashed_files().count() < files;
-            self.result.lacks_hashes |= self.is_for_hash && is_unhashed;
+            self.result.has_unhashed_files |= self.is_for_hash && is_unhashed;
 
             let has_text = entry.texts().iter().any(|text| self.needle.is_in(text));
             if has_text || self.is_command_of_login(&entry) {
@@ -201,10 +201,10 @@ impl Search {
         // or just after its first few events. A gap that early does not set `has_gaps`. Instead,
         // the result says that the journal reaches back only to that gap.
         let gap = self.latest_gap_micros;
-        if gap > result.back_to_unix_micros + START_MICROS {
+        if gap > result.searched_since_unix_micros + START_MICROS {
             result.has_gaps = true;
         } else {
-            result.back_to_unix_micros = result.back_to_unix_micros.max(gap);
+            result.searched_since_unix_micros = result.searched_since_unix_micros.max(gap);
         }
 
         result.origins = self.origins.into_values().collect();

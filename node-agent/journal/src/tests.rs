@@ -222,12 +222,12 @@ fn search_without_time_says_that_it_has_covered_nothing() {
     ]);
 
     let complete = files.search("uname");
-    assert_eq!(complete.back_to_unix_micros, files.start);
-    assert!(!complete.has_gaps && !complete.is_cut_short);
+    assert_eq!(complete.searched_since_unix_micros, files.start);
+    assert!(!complete.has_gaps && !complete.truncated);
 
     let late = search(files.store.reader(), "uname", Instant::now()).unwrap();
-    assert!(late.is_cut_short && late.origins.is_empty());
-    assert!(late.back_to_unix_micros > files.start + SECOND);
+    assert!(late.truncated && late.origins.is_empty());
+    assert!(late.searched_since_unix_micros > files.start + SECOND);
 }
 
 #[test]
@@ -375,7 +375,7 @@ fn silenced_rule_causes_few_attempts_and_hides_no_other_rule() {
     let mut attempts = 0;
     for second in 0..3_000 {
         follower.note_alert(alert_of("ann", "Silenced", true), second * SECOND);
-        attempts += send(&mut follower, second * SECOND, Outcome::Unwanted).len();
+        attempts += send(&mut follower, second * SECOND, Outcome::NoIncident).len();
     }
     assert!((10..20).contains(&attempts), "{attempts}");
 
@@ -395,7 +395,7 @@ fn refusal_for_a_resolved_incident_does_not_end_the_next_one() {
     follower.offer(&[exec("ann", MINUTE, "id")]);
     follower.next_activity("web-1", MINUTE).unwrap();
     follower.note_alert(alert_of("ann", "Shell", true), MINUTE);
-    follower.complete(Outcome::Unwanted, MINUTE);
+    follower.complete(Outcome::NoIncident, MINUTE);
     assert_eq!(send(&mut follower, 2 * MINUTE, Outcome::Stored), ["id"]);
 }
 

@@ -175,7 +175,7 @@ impl ResponderHandle {
     pub(super) fn submit(&self, request: Request) {
         let entry = request.entry.clone();
         if !self.try_send(Command::Act(Box::new(request))) {
-            self.record(entry.ending(Verdict::refused("the responder is too busy")));
+            self.record(entry.ending(Verdict::rejected("the responder is too busy")));
         }
     }
 

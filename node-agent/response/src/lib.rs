@@ -14,8 +14,8 @@
 //! *responder* (`responder/`) has that privilege, and no network. `messages.rs` is what the two
 //! exchange. Start reading at [`Policies::consider`], and then at `responder/mod.rs`.
 //!
-//! Overflow policy: detection never waits for response. A request that finds no room is refused, and
-//! each refusal is counted in a record.
+//! Overflow policy: detection never waits for response. A request that finds no room is rejected, and
+//! each rejection is counted in a record.
 
 mod config;
 mod handle;

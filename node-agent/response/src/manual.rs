@@ -22,12 +22,12 @@ const ACTIVE_SHOWN_MAX: usize = 20;
 
 impl ResponderHandle {
     /// Returns what a person may do here, and the active actions on these origins.
-    pub fn offer(&self, origins: &[v1::OriginFields]) -> v1::ResponseOffer {
+    pub fn capabilities(&self, origins: &[v1::OriginFields]) -> v1::ResponseCapabilities {
         let status = match self.status() {
             Ok(status) => status,
             Err(error) => {
-                return v1::ResponseOffer {
-                    problem: error.to_string(),
+                return v1::ResponseCapabilities {
+                    error: error.to_string(),
                     ..Default::default()
                 };
             }
@@ -50,14 +50,14 @@ impl ResponderHandle {
             .manual
             .iter()
             .filter(|it| settings.actions.contains(it));
-        v1::ResponseOffer {
+        v1::ResponseCapabilities {
             ticket: Some(v1::Ticket {
                 run: status.run,
                 issued_boot_nanos: now,
             }),
             actions: permitted.copied().map(i32::from).collect(),
             dry_run: status.dry_run.unwrap_or_default(),
-            problem: status.problems.join("; "),
+            error: status.problems.join("; "),
             active: active.take(ACTIVE_SHOWN_MAX).collect(),
         }
     }
@@ -118,7 +118,7 @@ impl ResponderHandle {
 
         let ticket = wanted.ticket.unwrap_or_default();
         let command = |reply| {
-            let cause = Cause::Person {
+            let cause = Cause::User {
                 run: ticket.run,
                 issued_boot_ns: ticket.issued_boot_nanos,
                 is_preview,
@@ -138,7 +138,7 @@ impl ResponderHandle {
         Ok(v1::ResponseResult {
             commands: shown.map(|member| suspect.command(member)).collect(),
             processes: u32::try_from(selection.members.len()).unwrap_or(u32::MAX),
-            caveat: suspect.caveat(action, target).to_owned(),
+            warning: suspect.warning(action, target).to_owned(),
             ..result_of(&decided)
         })
     }

@@ -104,8 +104,8 @@ impl Verdict {
         Self { outcome, detail }
     }
 
-    pub(super) fn refused(reason: impl Into<String>) -> Self {
-        Self::new(Outcome::Refused, reason)
+    pub(super) fn rejected(reason: impl Into<String>) -> Self {
+        Self::new(Outcome::Rejected, reason)
     }
 
     pub(super) fn failed(error: impl std::fmt::Display) -> Self {
@@ -141,7 +141,7 @@ pub(super) enum Cause {
         /// Why the request is only a dry run, if it is.
         dry_run: Option<String>,
     },
-    Person {
+    User {
         /// `run` and `issued_boot_ns` are the ticket, which the agent has issued with its offer and
         /// the request has sent back. The responder refuses an old ticket, or one of another run.
         run: u64,

@@ -34,8 +34,8 @@ const MATCHES_BURST: f64 = 100.0;
 const OFFENDER_PAUSE: Duration = Duration::from_mins(10);
 const OFFENDERS_MAX: usize = 1_024;
 
-/// The rules of a failed bundle are active for a moment after the end of its trial.
-const AFTER_TRIAL: Duration = Duration::from_secs(10);
+/// The rules of a failed bundle are active for a moment after the end of its canary period.
+const AFTER_CANARY_PERIOD: Duration = Duration::from_secs(10);
 
 /// A record is confirmed this long after it was sent, when the spool has it.
 const CONFIRMATION_DELAY: Duration = Duration::from_secs(1);
@@ -68,7 +68,7 @@ pub struct Policies {
     scope: Scope,
 
     bundles: Option<BundleExchange>,
-    trial_seen_at: Option<Instant>,
+    canary_period_seen_at: Option<Instant>,
 
     /// When the responder was last told about each origin, and the process of the latest alert.
     offenders: HashMap<Origin, Instant>,
@@ -79,7 +79,7 @@ pub struct Policies {
 
 impl Policies {
     /// Compiles the policies. They act only on processes in `scope`, and only as dry runs while
-    /// `bundles` reports a rule bundle on trial.
+    /// `bundles` reports a rule bundle in its canary period.
     pub fn new(
         responder: ResponderHandle,
         scope: Scope,
@@ -102,7 +102,7 @@ impl Policies {
             redactor,
             scope,
             bundles,
-            trial_seen_at: None,
+            canary_period_seen_at: None,
             offenders: HashMap::new(),
             latest_offender: None,
             unconfirmed: Vec::new(),
@@ -166,7 +166,7 @@ impl Policies {
             let entry = suspect.entry(record, target);
 
             let selected = match &doubt {
-                Some(reason) => Err(Verdict::refused(reason)),
+                Some(reason) => Err(Verdict::rejected(reason)),
                 None => suspect
                     .select(action, target, &table)
                     .map_err(Verdict::from),
@@ -223,21 +223,21 @@ impl Policies {
         if policy.is_dry_run {
             return Some("the policy is a dry run".to_owned());
         }
-        self.watch_trial()
-            .then(|| "a rule bundle is on trial".to_owned())
+        self.watch_canary_period()
+            .then(|| "a rule bundle is in its canary period".to_owned())
     }
 
-    /// Returns whether the active rules may be those of a bundle on trial.
-    fn watch_trial(&mut self) -> bool {
+    /// Returns whether the active rules may be those of a bundle in its canary period.
+    fn watch_canary_period(&mut self) -> bool {
         if self
             .bundles
             .as_ref()
-            .is_some_and(BundleExchange::is_on_trial)
+            .is_some_and(BundleExchange::is_in_canary_period)
         {
-            self.trial_seen_at = Some(Instant::now());
+            self.canary_period_seen_at = Some(Instant::now());
         }
-        self.trial_seen_at
-            .is_some_and(|at| at.elapsed() < AFTER_TRIAL)
+        self.canary_period_seen_at
+            .is_some_and(|at| at.elapsed() < AFTER_CANARY_PERIOD)
     }
 
     /// Tells the responder that the origin of a process has alerted, which lets people act on it.
@@ -274,7 +274,7 @@ impl Policies {
 
     /// Returns the alerts that carry new records. Must be called several times a second.
     pub fn take_records(&mut self, has_waiting_alerts: bool) -> Vec<Outgoing> {
-        self.watch_trial();
+        self.watch_canary_period();
 
         let now = Instant::now();
         let responder = &self.responder;

@@ -86,7 +86,7 @@ impl Records {
             action, outcome, ..
         } = entry.record;
         let labels = [("action", action.name()), ("result", outcome.name())];
-        let description = "Requests of policies and people, and expiries, by action and result.";
+        let description = "Policy requests, user requests and expirations, by action and result.";
         counter_with("tiercel_agent_responses_total", description, &labels).increment(1);
 
         let is_routine = receipt.is_none() && !outcome.has_effect();
@@ -110,7 +110,7 @@ impl Records {
             origin: entry.origin.clone(),
             cause: match &record.requester {
                 Requester::Policy { rule } => rule.clone(),
-                Requester::Person { .. } => record.id.clone(),
+                Requester::User { .. } => record.id.clone(),
             },
             detail: record.detail.clone(),
         };
@@ -200,7 +200,7 @@ pub(super) fn to_outgoing(
 
     record.target = masked(&record.target, redactor);
     record.detail = masked(&record.detail, redactor);
-    if let Requester::Person { note, .. } = &mut record.requester {
+    if let Requester::User { note, .. } = &mut record.requester {
         *note = masked(note, redactor);
     }
     Outgoing {
@@ -231,7 +231,7 @@ mod tests {
     #[test]
     fn secrets_in_a_record_are_masked() {
         let command = "mysql --password=hunter2";
-        let requester = Requester::Person {
+        let requester = Requester::User {
             author: "ada".to_owned(),
             note: command.to_owned(),
             incident: String::new(),
@@ -259,7 +259,7 @@ mod tests {
     }
 
     #[test]
-    fn flood_of_refusals_is_a_few_records_whose_counts_add_up() {
+    fn flood_of_rejections_is_a_few_records_whose_counts_add_up() {
         let start = Instant::now();
         let mut records = Records::default();
         for number in 0..10_000 {
@@ -268,7 +268,7 @@ mod tests {
                 outcome: if number % 1_000 == 0 {
                     Outcome::Applied
                 } else {
-                    Outcome::Refused
+                    Outcome::Rejected
                 },
                 ..Record::new(number.to_string(), Action::Kill, Requester::Policy { rule })
             };

@@ -50,7 +50,7 @@ pub(super) enum TargetError {
 
 impl From<TargetError> for Verdict {
     fn from(error: TargetError) -> Self {
-        Self::refused(error.to_string())
+        Self::rejected(error.to_string())
     }
 }
 
@@ -291,7 +291,7 @@ impl Suspect<'_> {
     }
 
     /// Returns what a person should know before taking an action.
-    pub(super) fn caveat(self, action: Action, target: Target) -> &'static str {
+    pub(super) fn warning(self, action: Action, target: Target) -> &'static str {
         let is_in_pod = self.process.container.as_deref().and_then(pod_of).is_some();
         match (action, target) {
             (Action::Kill, _) if is_in_pod => "Kubernetes restarts a container that was killed.",

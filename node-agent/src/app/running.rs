@@ -149,10 +149,10 @@ impl Running {
     /// Stops reading events, evaluates those that were read, sends the alerts, and closes the
     /// connections.
     pub(super) async fn stop(self, config: &Config, stop: &Stop, server: &Server) -> Statistics {
-        // A new rule bundle is on trial: if the agent dies meanwhile, the next start blames the
-        // bundle. A clean shutdown is no crash, so it ends the trial.
+        // A new rule bundle is in its canary period: if the agent dies meanwhile, the next start blames the
+        // bundle. A clean shutdown is no crash, so it ends the canary period.
         if let (Stop::Signal(_) | Stop::TimeLimit, Some(bundles)) = (stop, &config.bundles) {
-            Bundles::end_trial(bundles);
+            Bundles::end_canary_period(bundles);
         }
         if let Some(audit) = self.audit {
             audit.stop().await;

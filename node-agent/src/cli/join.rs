@@ -10,7 +10,7 @@ use std::process::Command;
 use anyhow::{Context as _, bail, ensure};
 use clap::Args;
 use tiercel_agent::config::{DEFAULT_PATH, TlsFiles, UplinkConfig};
-use tiercel_agent_uplink::{has_certificate, is_refused};
+use tiercel_agent_uplink::{has_certificate, is_rejected};
 use tiercel_certs::split_token;
 use tiercel_http_client::{RequestError, StatusCode, read_secret};
 use tiercel_proto::bundle::PublicKey;
@@ -103,19 +103,19 @@ pub(super) async fn join(arguments: &Arguments) -> anyhow::Result<bool> {
         }
     }
 
-    // A certificate is needed if there is none, or if it is refused. `None` means that there is a
-    // certificate, but no aggregator has said whether it is refused; it is then kept, unless the
+    // A certificate is needed if there is none, or if it is rejected. `None` means that there is a
+    // certificate, but no aggregator has said whether it is rejected; it is then kept, unless the
     // token shows that the cluster has another CA by now.
     let needs_certificate = match uplink {
         Some(uplink) if has_certificate(&tls, name) => {
-            let is_refused = is_refused(
+            let is_rejected = is_rejected(
                 &uplink.tls,
                 &uplink.aggregators,
                 uplink.server_name.as_deref(),
                 &uplink.spool.directory,
             )
             .await;
-            is_refused.or_else(|| has_other_ca(arguments, &tls).then_some(true))
+            is_rejected.or_else(|| has_other_ca(arguments, &tls).then_some(true))
         }
         Some(_) | None => Some(true),
     };

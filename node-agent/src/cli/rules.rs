@@ -11,7 +11,7 @@ use tiercel_agent::rules::{self, builtin};
 use tiercel_agent_capture::recorded_kinds;
 use tiercel_detection::event::EventKind;
 use tiercel_detection::field::{Field, FieldFlags, FieldId};
-use tiercel_detection::rule::{Diagnostic, Selector, Switch};
+use tiercel_detection::rule::{Diagnostic, RuleOverride, Selector};
 use tiercel_detection::{
     Engine, FieldMap, LoadOptions, Matching, OutputContext, RuleFile, RuleSet,
 };
@@ -228,12 +228,12 @@ fn test(files: &[RuleFile]) -> anyhow::Result<bool> {
     let out = &mut stdout();
     // Disabled rules are tested too. They cannot interfere, because each example runs only against
     // its own rule.
-    let switches = vec![Switch {
+    let overrides = vec![RuleOverride {
         selector: Selector::Name("*".to_owned()),
         enabled: true,
     }];
     let options = LoadOptions {
-        switches,
+        overrides,
         ..LoadOptions::default()
     };
     let (set, report) = RuleSet::load(files, &options);

@@ -157,7 +157,7 @@ pub struct PullConfig {
     /// The artifacts to pull; never empty.
     pub artifacts: Vec<Reference>,
     pub files: Vec<String>,
-    pub at_start: bool,
+    pub on_startup: bool,
     pub interval: Option<Duration>,
     pub credentials_file: Option<PathBuf>,
     pub ca_file: Option<PathBuf>,

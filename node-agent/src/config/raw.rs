@@ -62,7 +62,7 @@ pub(super) struct RawRules {
     pub(super) pull: Option<Located<RawPull>>,
     /// Enables and disables rules after all files are loaded. The last entry that selects a rule
     /// counts.
-    pub(super) switches: Vec<Located<RawSwitch>>,
+    pub(super) overrides: Vec<Located<RawRuleOverride>>,
     /// Additions to the outputs of rules.
     pub(super) append_output: Vec<RawAddition>,
     /// How many rules may match one event. Default: first.
@@ -104,7 +104,7 @@ pub(super) struct RawPull {
     /// Names of the files in them to load, in this order. Default: all.
     pub(super) files: Vec<String>,
     /// Pull at each start, and not only if the node has no copy. Default: true.
-    pub(super) at_start: Option<bool>,
+    pub(super) on_startup: Option<bool>,
     /// Time between checks for updates. Default: 0s, never.
     pub(super) interval: Option<TimeSpan>,
     /// Replaces `ghcr.io`, such as `harbor.example.org/ghcr`.
@@ -121,7 +121,7 @@ pub(super) struct RawPull {
 /// `enable` or `disable`, as in `rules` of falco.yaml.
 #[derive(Debug, Default, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, default)]
-pub(super) struct RawSwitch {
+pub(super) struct RawRuleOverride {
     pub(super) enable: Option<RawSelector>,
     pub(super) disable: Option<RawSelector>,
 }

@@ -6,12 +6,12 @@ use std::time::Duration;
 use tiercel_alert::Priority;
 use tiercel_config::{Document, Located};
 use tiercel_detection::correlation::MEMORY_BYTES;
-use tiercel_detection::rule::{AddedField, Addition, Selector, Switch};
+use tiercel_detection::rule::{AddedField, Addition, RuleOverride, Selector};
 use tiercel_detection::sigma::{DEFAULT_LEVEL, LEVELS};
 use tiercel_detection::{LoadOptions, Matching};
 use tiercel_oci::Reference;
 
-use super::raw::{RawAddition, RawMatching, RawPull, RawRules, RawSelector, RawSwitch};
+use super::raw::{RawAddition, RawMatching, RawPull, RawRuleOverride, RawRules, RawSelector};
 use super::{PullConfig, RulesConfig};
 
 /// The allowed values of `rules.correlation_memory`, in bytes. The minimum is enough for several
@@ -50,10 +50,10 @@ pub(super) fn rules(raw: RawRules, with_audit: bool, document: &mut Document) ->
             minimum_priority: minimum_priority.unwrap_or(Priority::Debug),
             minimum_sigma_level: minimum_sigma_level.unwrap_or(DEFAULT_LEVEL),
             correlation_memory: correlation_memory.unwrap_or(MEMORY_BYTES),
-            switches: raw
-                .switches
+            overrides: raw
+                .overrides
                 .iter()
-                .flat_map(|raw| switches(raw, document))
+                .flat_map(|raw| overrides(raw, document))
                 .collect(),
             additions: raw.append_output.into_iter().map(addition).collect(),
             ..LoadOptions::default()
@@ -97,7 +97,7 @@ fn pull(raw: &Located<RawPull>, document: &mut Document) -> Option<PullConfig> {
     let RawPull {
         artifacts: texts,
         files,
-        at_start,
+        on_startup,
         interval,
         mirror,
         credentials_file,
@@ -131,7 +131,7 @@ fn pull(raw: &Located<RawPull>, document: &mut Document) -> Option<PullConfig> {
         }
     }
 
-    let at_start = at_start.unwrap_or(true);
+    let on_startup = on_startup.unwrap_or(true);
 
     // An interval of zero means that the agent never checks for updates.
     let interval = interval
@@ -140,7 +140,7 @@ fn pull(raw: &Located<RawPull>, document: &mut Document) -> Option<PullConfig> {
     let config = PullConfig {
         artifacts,
         files,
-        at_start,
+        on_startup,
         interval,
         credentials_file,
         ca_file,
@@ -149,30 +149,30 @@ fn pull(raw: &Located<RawPull>, document: &mut Document) -> Option<PullConfig> {
     (!config.artifacts.is_empty()).then_some(config)
 }
 
-/// Checks one entry of `rules.switches`. As in Falco, an entry with both a rule and a tag yields a
-/// switch for each.
-fn switches(raw: &Located<RawSwitch>, document: &mut Document) -> Vec<Switch> {
-    let RawSwitch { enable, disable } = &raw.value;
+/// Checks one entry of `rules.overrides`. As in Falco, an entry with both a rule and a tag yields an
+/// override for each.
+fn overrides(raw: &Located<RawRuleOverride>, document: &mut Document) -> Vec<RuleOverride> {
+    let RawRuleOverride { enable, disable } = &raw.value;
     let enabled = enable.is_some();
 
-    let mut switches = Vec::new();
+    let mut overrides = Vec::new();
     if let Some(RawSelector { rule, tag }) = enable.as_ref().xor(disable.as_ref()) {
         let selectors = [
             rule.clone().map(Selector::Name),
             tag.clone().map(Selector::Tag),
         ];
         for selector in selectors.into_iter().flatten() {
-            switches.push(Switch { selector, enabled });
+            overrides.push(RuleOverride { selector, enabled });
         }
     }
 
-    if switches.is_empty() {
+    if overrides.is_empty() {
         document.error(
             raw,
             "expected either `enable` or `disable`, with `rule` or `tag`",
         );
     }
-    switches
+    overrides
 }
 
 /// Converts one entry of `rules.append_output`.

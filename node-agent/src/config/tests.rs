@@ -86,7 +86,10 @@ fn settings_of_rules_that_would_do_nothing_are_errors() {
             "rules: {pull: {artifacts: [falco-rules], mirror: 'https://harbor'}}",
             "without a scheme",
         ),
-        ("rules: {switches: [{disable: {}}]}", "with `rule` or `tag`"),
+        (
+            "rules: {overrides: [{disable: {}}]}",
+            "with `rule` or `tag`",
+        ),
     ]);
     assert_eq!(
         parse("rules: {pull: {artifacts: [], interval: 1h}}")

@@ -280,7 +280,7 @@ impl DetectActor {
             let capabilities = subscribers.capabilities.get();
             report.capabilities = capabilities.hook_states();
             report.not_monitored = capabilities.not_monitored().collect();
-            report.programs_sha256 = capabilities.programs_sha256;
+            report.bpf_programs_sha256 = capabilities.bpf_programs_sha256;
         }
 
         report.events_total = self.detector.counters().evaluated;

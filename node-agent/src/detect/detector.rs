@@ -272,7 +272,7 @@ impl Detector {
     }
 
     /// Returns the number of alerts and events that have gone on before their hashes were ready.
-    pub fn late_hashes(&self) -> u64 {
+    pub fn hash_timeouts(&self) -> u64 {
         self.awaiting_hashes.late()
     }
 

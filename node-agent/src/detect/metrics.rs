@@ -26,7 +26,7 @@ pub(super) struct DetectMetrics {
     delayed: Counter,
     without_metadata: Counter,
     pending: Gauge,
-    late_hashes: Counter,
+    hash_timeouts: Counter,
     enrich: EnrichMetrics,
     unordered: Counter,
     correlations: BTreeMap<Text, CorrelationMetrics>,
@@ -131,8 +131,8 @@ impl Default for DetectMetrics {
                 "tiercel_agent_container_events_without_metadata_total",
                 "Events evaluated without container metadata because containers.metadata_timeout expired.",
             ),
-            late_hashes: counter(
-                "tiercel_agent_late_hashes_total",
+            hash_timeouts: counter(
+                "tiercel_agent_hash_timeouts_total",
                 "Alerts and events that went on without a hash, because it was not ready in time.",
             ),
             pending: gauge(
@@ -153,7 +153,7 @@ impl Default for DetectMetrics {
             alerts_dropped: counter_with(
                 "tiercel_agent_queue_alerts_dropped_total",
                 "Alerts dropped before they reached the spool, by reason.",
-                &[("reason", "uplink_ended")],
+                &[("reason", "uplink_stopped")],
             ),
             queued: queued_batches(),
         }
@@ -182,7 +182,7 @@ impl DetectMetrics {
         self.delayed.absolute(pending.delayed);
         self.without_metadata.absolute(pending.without_metadata);
         self.pending.set(pending.pending as f64);
-        self.late_hashes.absolute(detector.late_hashes());
+        self.hash_timeouts.absolute(detector.hash_timeouts());
 
         self.enrich.publish(detector.enricher());
         self.unordered.absolute(detector.engines().unordered());

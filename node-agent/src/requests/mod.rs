@@ -129,9 +129,9 @@ impl Requests {
             processes::list(table, wanted, self.redactor.as_ref(), responder, deadline);
 
         if responder.is_none() && self.wants_response {
-            let problem = "response has failed to start; see the health of the agent".to_owned();
-            answer.response = Some(v1::ResponseOffer {
-                problem,
+            let error = "response has failed to start; see the health of the agent".to_owned();
+            answer.response = Some(v1::ResponseCapabilities {
+                error,
                 ..Default::default()
             });
         }

@@ -38,7 +38,7 @@ pub(super) fn list(
     let mut answer = v1::RunningProcesses {
         processes: Vec::new(),
         total: u32::try_from(table.len()).unwrap_or(u32::MAX),
-        response: responder.map(|responder| responder.offer(&origins)),
+        response: responder.map(|responder| responder.capabilities(&origins)),
     };
     for process in table.iter().take(PROCESSES_MAX) {
         answer

@@ -101,7 +101,7 @@ impl Artifacts {
     async fn run(mut self, sender: watch::Sender<Pulled>) {
         // The first round pulls only if that is configured or the node lacks rules; otherwise it
         // just publishes the existing copies.
-        let mut is_due = self.config.at_start || !self.is_complete();
+        let mut is_due = self.config.on_startup || !self.is_complete();
         let mut retry_delay = RETRY_MIN;
         loop {
             let result = if is_due { self.pull().await } else { Ok(()) };

@@ -43,9 +43,9 @@ pub struct LoadedRules {
     /// A digest of all files and of the options that select rules. The cluster uses it to compare
     /// the nodes.
     pub sha256: String,
-    /// A message for each switch that selects no rule, and one if the Sigma files have no usable
+    /// A message for each override that selects no rule, and one if the Sigma files have no usable
     /// rule.
-    pub unused_switches: Vec<String>,
+    pub unused_overrides: Vec<String>,
 }
 
 impl LoadedRules {
@@ -55,7 +55,7 @@ impl LoadedRules {
         let none = (self.report.rules_enabled == 0)
             .then_some("no rule is enabled, so nothing is detected without a rule bundle");
         none.into_iter()
-            .chain(self.unused_switches.iter().map(String::as_str))
+            .chain(self.unused_overrides.iter().map(String::as_str))
     }
 
     /// Describes the rules for the cluster: see [`v1::Rules`](tiercel_proto::v1::Rules).
@@ -234,11 +234,11 @@ pub(super) fn compile(
     let digests = digests(files);
     let sha256 = combined_digest(&digests, &options, &report);
 
-    // A switch enables or disables rules. This list has a message for each switch that selects no
+    // An override enables or disables rules. This list has a message for each override that selects no
     // rule, and also takes the message about Sigma files without a usable rule.
-    let mut unused_switches = unused_switches(&rules, &options);
+    let mut unused_overrides = unused_overrides(&rules, &options);
     if !config.sigma_files.is_empty() && report.sigma.loaded == 0 {
-        unused_switches.push(format!("rules.sigma.files has no effect. {}", report.sigma));
+        unused_overrides.push(format!("rules.sigma.files has no effect. {}", report.sigma));
     }
 
     LoadedRules {
@@ -246,7 +246,7 @@ pub(super) fn compile(
         report,
         digests,
         sha256,
-        unused_switches,
+        unused_overrides,
     }
 }
 
@@ -266,16 +266,21 @@ fn combined_digest(digests: &[FileDigest], options: &LoadOptions, report: &LoadR
     if report.sigma.below_level > 0 {
         parts.push(format!("Sigma {}", options.minimum_sigma_level.name()));
     }
-    parts.extend(options.switches.iter().map(|switch| format!("{switch:?}")));
+    parts.extend(
+        options
+            .overrides
+            .iter()
+            .map(|rule_override| format!("{rule_override:?}")),
+    );
 
     sha256(parts.concat().as_bytes())
 }
 
-/// Returns a message for each switch that selects no rule.
-fn unused_switches(rules: &RuleSet, options: &LoadOptions) -> Vec<String> {
+/// Returns a message for each override that selects no rule.
+fn unused_overrides(rules: &RuleSet, options: &LoadOptions) -> Vec<String> {
     let mut messages = Vec::new();
-    for switch in &options.switches {
-        let selector = &switch.selector;
+    for rule_override in &options.overrides {
+        let selector = &rule_override.selector;
         if rules
             .rules()
             .iter()
@@ -284,8 +289,8 @@ fn unused_switches(rules: &RuleSet, options: &LoadOptions) -> Vec<String> {
             continue;
         }
         messages.push(match selector {
-            Selector::Name(name) => format!("a switch has no effect: no rule is named `{name}`"),
-            Selector::Tag(tag) => format!("a switch has no effect: no rule has the tag `{tag}`"),
+            Selector::Name(name) => format!("an override has no effect: no rule is named `{name}`"),
+            Selector::Tag(tag) => format!("an override has no effect: no rule has the tag `{tag}`"),
         });
     }
     messages

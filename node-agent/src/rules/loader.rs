@@ -355,12 +355,12 @@ impl RuleLoader {
             self.unsaved = None;
         }
 
-        // Unused switches are not reported while there are no pulled rules, because they may refer
+        // Unused overrides are not reported while there are no pulled rules, because they may refer
         // to those rules.
-        let unused_switches = if matches!(self.pulled, Pulled::Pending | Pulled::Missing) {
+        let unused_overrides = if matches!(self.pulled, Pulled::Pending | Pulled::Missing) {
             Vec::new()
         } else {
-            loaded.unused_switches.clone()
+            loaded.unused_overrides.clone()
         };
         let lacks_owners = loaded
             .report
@@ -374,7 +374,7 @@ impl RuleLoader {
             inventory,
             without_plugin: loaded.report.files.iter().map(rules_without_plugin).sum(),
             lacks_owners,
-            unused_switches,
+            unused_overrides,
         };
         loaded
     }

@@ -31,7 +31,7 @@ const LOAD_FAILED: &str = "Tiercel internal: rules load failed";
 const PLUGIN_MISSING: &str = "Tiercel internal: plugin not supported";
 const BUNDLE_FAILED: &str = "Tiercel internal: rule bundle failed";
 
-/// How often the limits of a trial are checked, and so about how long a wrong rule can raise
+/// How often the limits of a canary period are checked, and so about how long a wrong rule can raise
 /// alerts.
 const BUNDLE_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -211,10 +211,10 @@ impl Reloader {
         release_free();
     }
 
-    /// Advances the trial of a bundle, and applies the bundle that the cluster wants.
+    /// Advances the canary period of a bundle, and applies the bundle that the cluster wants.
     async fn update_bundle(&mut self) {
         // `express` sends requests to detection, which fail only if it has stopped. The usage is
-        // the alerts, CPU time and dropped events since the previous call, and decides the trial.
+        // the alerts, CPU time and dropped events since the previous call, and decides the canary period.
         let Some(usage) = self.express.take_usage().await else {
             return;
         };

@@ -44,8 +44,8 @@ pub(super) struct RulesStatus {
     /// Whether rules use owners or namespaces of pods, although the agent does not ask the
     /// Kubernetes API for them.
     pub(super) lacks_owners: bool,
-    /// A message for each switch that selects no rule.
-    pub(super) unused_switches: Vec<String>,
+    /// A message for each override that selects no rule.
+    pub(super) unused_overrides: Vec<String>,
 }
 
 impl RulesStatus {
@@ -106,14 +106,14 @@ impl RulesStatus {
         if lacks_owners {
             parts.push("rules use k8smeta.*, so set containers.kubernetes_api.enabled".to_owned());
         }
-        parts.extend(self.unused_switches.clone());
+        parts.extend(self.unused_overrides.clone());
 
         let state = if self.enabled == 0 || !self.active_errors.is_empty() {
             State::Failed
         } else if errors > 0
             || self.without_plugin > 0
             || lacks_owners
-            || !self.unused_switches.is_empty()
+            || !self.unused_overrides.is_empty()
         {
             State::Degraded
         } else {

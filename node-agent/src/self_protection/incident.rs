@@ -324,7 +324,7 @@ impl Incident {
         };
 
         let mut fields = self.fields();
-        fields.push(number("n_times", repeats.max(1)));
+        fields.push(number("n_attempts", repeats.max(1)));
         let message = format!("{rule}. {}{suffix}.", self.sentence());
         internal_alert::alert(
             context,

@@ -141,10 +141,10 @@ mod tests {
         }
         lines.extend(log.finish(&context));
 
-        // The fields follow the message in parentheses, and `n_times` is the first of them.
+        // The fields follow the message in parentheses, and `n_attempts` is the first of them.
         let text: String = lines
             .iter()
-            .map(|alert| format!("{}\n", alert.output.split(" (n_times").next().unwrap()))
+            .map(|alert| format!("{}\n", alert.output.split(" (n_attempts").next().unwrap()))
             .collect();
         expected.assert_eq(&text);
     }

@@ -20,7 +20,7 @@ pub(super) fn alert(repair: Repair, now: Timestamp, context: &OutputContext) -> 
             format!(
                 "{RULE}. {rows} entries of the BPF maps that select the captured events had been changed."
             ),
-            number("rows", rows as u64),
+            number("entries", rows as u64),
         ),
     };
 

@@ -792,12 +792,12 @@ fn all_configuration_errors_are_reported() {
 }
 
 #[test]
-fn check_and_doctor_warn_of_switches_that_disable_everything_or_nothing() {
+fn check_and_doctor_warn_of_overrides_that_disable_everything_or_nothing() {
     let folder = tempfile::tempdir().unwrap();
     let config = folder.path().join("agent.yaml");
     fs::write(
         &config,
-        "rules: {switches: [{disable: {rule: '*'}}, {enable: {tag: absent}}]}",
+        "rules: {overrides: [{disable: {rule: '*'}}, {enable: {tag: absent}}]}",
     )
     .unwrap();
     for command in ["check", "doctor"] {

@@ -18,7 +18,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::Streaming;
 
 use super::config::JoinConfig;
-use super::join::{REFUSED, awaits_renewal, has_certificate, join};
+use super::join::{REJECTED, awaits_renewal, has_certificate, join};
 use super::messages::{Attempt, ConnectionCommand, ConnectionEvent, WorkerCommand};
 use super::request_handler::SharedHandler;
 use super::state_machine::WINDOW_BATCHES_MAX;
@@ -47,8 +47,8 @@ pub(super) struct Connection {
     pub(super) credentials: Arc<OnceLock<Credentials>>,
     pub(super) files: TlsFiles,
     pub(super) join: Option<JoinConfig>,
-    /// Whether the last attempt was refused, so that the agent has to join again.
-    pub(super) is_refused: bool,
+    /// Whether the last attempt was rejected, so that the agent has to join again.
+    pub(super) is_rejected: bool,
     pub(super) server_name: Option<String>,
     pub(super) handler: SharedHandler,
     pub(super) inbox: mpsc::Receiver<ConnectionCommand>,
@@ -102,10 +102,10 @@ impl Connection {
     }
 
     /// Returns the credentials, read again if their files have changed. First joins the cluster if joining
-    /// is configured and the certificate is missing, invalid or refused.
-    async fn credentials(&self, is_refused: bool) -> anyhow::Result<&Credentials> {
+    /// is configured and the certificate is missing, invalid or rejected.
+    async fn credentials(&self, is_rejected: bool) -> anyhow::Result<&Credentials> {
         if let Some(config) = &self.join
-            && (is_refused || self.lacks_certificate(&config.name))
+            && (is_rejected || self.lacks_certificate(&config.name))
         {
             let token = read_secret(&config.token_file)
                 .map_err(anyhow::Error::msg)
@@ -143,11 +143,11 @@ impl Connection {
         address: &str,
         requests: mpsc::Receiver<v1::ForwardRequest>,
     ) -> Result<Streaming<v1::ForwardResponse>, String> {
-        // A refused certificate makes `credentials` join the cluster again. The flag is cleared, so
+        // A rejected certificate makes `credentials` join the cluster again. The flag is cleared, so
         // that after a failed join the next attempt uses the certificate on disk: `tiercel-agent
         // join` may have replaced it meanwhile.
-        let is_refused = std::mem::take(&mut self.is_refused);
-        let credentials = self.credentials(is_refused).await;
+        let is_rejected = std::mem::take(&mut self.is_rejected);
+        let credentials = self.credentials(is_rejected).await;
         let tls = ClientTls::new(credentials.map_err(|error| Chain(&*error).to_string())?);
 
         let connection = tls.connect(address, self.server_name.as_deref()).await;
@@ -161,7 +161,7 @@ impl Connection {
         match response {
             Ok(response) => Ok(response.into_inner()),
             Err(status) => {
-                self.is_refused = status.code() == REFUSED;
+                self.is_rejected = status.code() == REJECTED;
                 Err(WireError::from(&status).to_string())
             }
         }

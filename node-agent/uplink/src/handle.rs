@@ -218,7 +218,7 @@ pub fn start(config: UplinkConfig, fallback: Option<Fallback>) -> Result<UplinkH
         credentials,
         files: config.tls,
         join: config.join,
-        is_refused: false,
+        is_rejected: false,
         server_name: config.server_name,
         handler: handle.handler.clone(),
         inbox: connection_inbox,

@@ -16,7 +16,7 @@ use super::members::KnownMembers;
 
 /// With this code, aggregators refuse an agent that has to join again, for example because its
 /// certificate is revoked.
-pub(super) const REFUSED: Code = Code::PermissionDenied;
+pub(super) const REJECTED: Code = Code::PermissionDenied;
 
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -38,7 +38,7 @@ pub(super) fn awaits_renewal(tls: &TlsFiles, name: &str) -> bool {
 
 /// Asks the aggregators whether they refuse the certificate, by opening an empty stream to each.
 /// Members saved in `spool_directory` are asked too. Returns `None` if no aggregator responds.
-pub async fn is_refused(
+pub async fn is_rejected(
     tls: &TlsFiles,
     aggregators: &[String],
     server_name: Option<&str>,
@@ -55,7 +55,7 @@ pub async fn is_refused(
         };
         let mut client = IngestClient::new(channel);
         match tokio::time::timeout(RESPONSE_TIMEOUT, client.forward(tokio_stream::empty())).await {
-            Ok(Err(status)) if status.code() == REFUSED => return Some(true),
+            Ok(Err(status)) if status.code() == REJECTED => return Some(true),
             Ok(Ok(_)) => answer = Some(false),
             Ok(Err(_)) | Err(_) => {}
         }
@@ -100,7 +100,7 @@ pub async fn join(
     }
     .client(&[])?;
     let response = client.send(client.post().json(&agent)).await;
-    let response = read_text(response.map_err(explain_refusal)?).await?;
+    let response = read_text(response.map_err(explain_rejection)?).await?;
 
     let AgentAdded {
         certificate,
@@ -111,8 +111,8 @@ pub async fn join(
     Ok(aggregators)
 }
 
-/// Replaces the JSON with which an aggregator has refused a request by its message and its hint.
-fn explain_refusal(mut error: RequestError) -> RequestError {
+/// Replaces the JSON with which an aggregator has rejected a request by its message and its hint.
+fn explain_rejection(mut error: RequestError) -> RequestError {
     if let Some(start) = error.message.find('{')
         && let Ok(response) = serde_json::from_str::<ErrorResponse>(&error.message[start..])
     {

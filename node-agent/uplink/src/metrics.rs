@@ -69,7 +69,7 @@ pub struct NodeReport {
     /// The description of the rules, which is sent if the cluster asks for it.
     pub rules: Bytes,
     /// The digest of the BPF programs.
-    pub programs_sha256: String,
+    pub bpf_programs_sha256: String,
     /// `None` if the node has no responder.
     pub is_response_suspended: Option<bool>,
 }
@@ -117,7 +117,7 @@ impl Default for UplinkMetrics {
             gauge_with(
                 "tiercel_agent_spool_bytes",
                 "Size of the spool, by location.",
-                &[("where", location)],
+                &[("location", location)],
             )
         };
         Self {

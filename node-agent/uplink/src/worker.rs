@@ -57,12 +57,12 @@ impl BundleExchange {
         self.wanted.borrow().clone()
     }
 
-    /// Returns whether the active rules are those of a bundle on trial.
-    pub fn is_on_trial(&self) -> bool {
+    /// Returns whether the active rules are those of a bundle in its canary period.
+    pub fn is_in_canary_period(&self) -> bool {
         self.status
             .borrow()
             .as_ref()
-            .is_some_and(|status| status.on_trial)
+            .is_some_and(|status| status.in_canary_period)
     }
 
     /// Sets the status of the bundle in heartbeats. A change triggers a heartbeat at once.
@@ -352,7 +352,7 @@ impl Worker {
                 Some(Input::Rejected {
                     lane: Lane::from_number(retry.lane)?,
                     stream: stream_id(&retry.spool_id, retry.generation, retry.lane),
-                    pause: Duration::from_millis(retry.after_milliseconds),
+                    pause: Duration::from_millis(retry.delay_millis),
                     expected: (retry.expected_sequence > 0)
                         .then_some(Sequence(retry.expected_sequence)),
                 })
@@ -571,7 +571,7 @@ impl Worker {
             lane: batch.stream.lane.number(),
             first_sequence: batch.first.0,
             previous_time_unix_nanos: batch.previous_time.map(|time| time.0),
-            last_sequence_of_run: batch.last_of_run.map(|sequence| sequence.0),
+            final_sequence: batch.final_sequence.map(|sequence| sequence.0),
             items: batch.items,
         }));
     }
@@ -626,7 +626,7 @@ impl Worker {
             capabilities: report.capabilities,
             rules_sha256: report.rules_sha256,
             rules_description_sha256,
-            programs_sha256: report.programs_sha256,
+            bpf_programs_sha256: report.bpf_programs_sha256,
             is_response_suspended: report.is_response_suspended,
             not_monitored: report
                 .not_monitored

@@ -49,7 +49,7 @@ pub struct Command {
     /// The addresses, with their ports, to which it has connected or tried to.
     pub connections: Vec<String>,
     /// The addresses, with their ports, on which it has listened.
-    pub listened: Vec<String>,
+    pub listeners: Vec<String>,
     /// The domains that it has resolved.
     pub domains: Vec<String>,
     /// The files that it has written, as far as the rules of the agent capture them.
@@ -66,7 +66,7 @@ impl Command {
         let lists = [
             &self.secrets,
             &self.connections,
-            &self.listened,
+            &self.listeners,
             &self.written,
         ];
         self.command.contains(object) || lists.into_iter().flatten().any(|it| it == object)
@@ -78,7 +78,7 @@ impl Command {
             ("read", &self.secrets),
             ("resolved", &self.domains),
             ("connected to", &self.connections),
-            ("listened on", &self.listened),
+            ("listened on", &self.listeners),
             ("wrote", &self.written),
         ];
         let lists = lists.into_iter().filter(|(_, items)| !items.is_empty());
@@ -165,7 +165,7 @@ pub struct RunningProcesses {
     pub hosts_checked: usize,
     /// Whether all alerts of the incident were read. Otherwise `alerted` may be false for a process that
     /// has alerted, and hosts may not have been asked.
-    pub knows_all_alerts: bool,
+    pub alerts_complete: bool,
     /// The hosts of the incident whose processes are unknown.
     pub missing: Vec<MissingHost>,
     /// What each host that has answered lets a person do.
@@ -249,7 +249,7 @@ pub struct SearchedHost {
     /// The host.
     pub hostname: String,
     /// The time of the oldest entry that was searched.
-    pub back_to: String,
+    pub searched_since: String,
     /// Why the search may have missed something after that time, such as `its journal has gaps`.
-    pub limits: Vec<String>,
+    pub warnings: Vec<String>,
 }

@@ -48,7 +48,7 @@ pub struct Agent {
     /// own configuration.
     pub rule_bundle: Option<u64>,
     /// SHA-256 of the BPF programs.
-    pub programs_sha256: String,
+    pub bpf_programs_sha256: String,
     /// Hooks that could not be attached.
     pub missing_hooks: Vec<String>,
     /// What the agent does not monitor because of the missing hooks, such as `completed io_uring
@@ -77,11 +77,11 @@ pub struct Agent {
 
 string_enum! {
     /// State of an agent. A `stopped` agent has shut down cleanly; an `offline` agent has not. The
-    /// certificate of a `refused` agent is revoked or has expired.
+    /// certificate of a `rejected` agent is revoked or has expired.
     pub enum AgentState {
         Connected = "connected",
         Offline = "offline",
-        Refused = "refused",
+        Rejected = "rejected",
         Stopped = "stopped",
     }
 }

@@ -20,7 +20,7 @@ pub struct Alerts {
     pub head: Option<String>,
     /// Warnings about probable mistakes in the `match` parameters.
     pub warnings: Vec<String>,
-    /// Set if the page may be incomplete. The text says how many alerts this node lacks, and of
+    /// Set if the page may be incomplete. The text says how many alerts this member lacks, and of
     /// which period.
     pub missing: Option<String>,
 }
@@ -171,7 +171,7 @@ pub struct RouteTest {
     pub routes: Vec<MatchedRoute>,
     /// The routes that would not send the alert. Children of a route that does not match are left
     /// out.
-    pub other_routes: Vec<OtherRoute>,
+    pub skipped_routes: Vec<SkippedRoute>,
     /// IDs of matching silences.
     pub silences: Vec<String>,
     /// Who has acknowledged the incident.
@@ -185,7 +185,7 @@ pub struct RouteTest {
 /// A route that would not send an alert to its receiver.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
-pub struct OtherRoute {
+pub struct SkippedRoute {
     /// Name of the receiver.
     pub receiver: String,
     /// The matchers of each route, from the top route down to this one.

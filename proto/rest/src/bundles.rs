@@ -27,8 +27,8 @@ pub struct RuleBundle {
     pub canary: String,
     /// Progress of the rollout.
     pub state: RolloutState,
-    /// Why the bundle was withdrawn, or what its rollout waits for.
-    pub remark: String,
+    /// Why the bundle was rolled back, or what its rollout waits for.
+    pub message: String,
     /// When the bundle was pushed.
     pub at: String,
     /// Who pushed the bundle.
@@ -42,14 +42,14 @@ pub struct RuleBundle {
 }
 
 string_enum! {
-    /// Progress of a rule bundle. In `canary`, only the canary nodes get the bundle. In `trial`,
+    /// Progress of a rule bundle. In `canary`, only the canary nodes get the bundle. In `verifying`,
     /// all nodes of its pool get it and still check its limits.
     pub enum RolloutState {
         Canary = "canary",
-        Trial = "trial",
+        Verifying = "verifying",
         Active = "active",
-        Replaced = "replaced",
-        Withdrawn = "withdrawn",
+        Superseded = "superseded",
+        RolledBack = "rolled_back",
     }
 }
 
@@ -102,10 +102,10 @@ pub struct RuleBundleAdded {
     pub warnings: Vec<String>,
 }
 
-/// Withdraws a rule bundle.
+/// Rolls back a rule bundle.
 #[derive(Debug, Clone, Copy, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct Rollback {
-    /// Also withdraw all other bundles of the same pool.
+    /// Also roll back all other bundles of the same pool.
     pub pool: bool,
 }

@@ -98,7 +98,7 @@ pub struct Response {
     /// What was done.
     pub message: String,
     /// ID of the member.
-    pub node: Option<u64>,
+    pub member: Option<u64>,
     /// Secret with which a new member joins.
     pub token: Option<String>,
 }
@@ -133,14 +133,14 @@ pub struct Snapshot {
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct HealthReport {
-    /// ID of the node that queried the others.
-    pub asked: u64,
+    /// ID of the member that queried the others.
+    pub reported_by: u64,
     /// The members.
-    pub nodes: Vec<NodeHealth>,
+    pub members: Vec<MemberHealth>,
     /// Number of voters.
     pub voters: usize,
     /// Number of voters that make a quorum.
-    pub majority: usize,
+    pub quorum: usize,
     /// Conditions that will cause a failure, with the action to take.
     pub warnings: Vec<String>,
 }
@@ -149,7 +149,7 @@ pub struct HealthReport {
 /// `error`.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
-pub struct NodeHealth {
+pub struct MemberHealth {
     /// ID of the member.
     pub id: u64,
     /// Whether the member has a vote.
@@ -158,7 +158,7 @@ pub struct NodeHealth {
     pub reachable: bool,
     /// Round-trip time in microseconds.
     pub round_trip_us: u64,
-    /// Difference between the clock of the member and the clock of the node that asked it, in
+    /// Difference between the clock of the member and the clock of the member that asked it, in
     /// milliseconds.
     pub clock_skew_ms: i64,
     /// Name of the member.
@@ -166,7 +166,7 @@ pub struct NodeHealth {
     /// Release of Tiercel that the member runs.
     pub version: Option<String>,
     /// When the certificate of the member expires.
-    pub certificate_ends_at: Option<String>,
+    pub certificate_expires_at: Option<String>,
     /// Index of the last log entry that the member has applied.
     pub applied_index: Option<u64>,
     /// Median duration of a log write in microseconds.

@@ -49,7 +49,7 @@ pub struct Config {
     /// outdates these files.
     pub from_files: bool,
     /// Number of the version by which the responding member routes alerts.
-    pub version_in_use: u64,
+    pub active_version: u64,
 }
 
 /// Stores a secret of a receiver.
@@ -84,7 +84,7 @@ pub struct NewConfig {
     /// The version of which the text is an edit. The request fails with 409 if another version is
     /// current. Without it, the text replaces any version.
     #[serde(default)]
-    pub based_on: Option<u64>,
+    pub base_version: Option<u64>,
 }
 
 /// Result of applying a configuration.

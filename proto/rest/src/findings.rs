@@ -91,7 +91,7 @@ pub enum StreamEvent {
     Incident(Box<Incident>),
     /// The status of the cluster, at the beginning and after changes.
     Status(StreamStatus),
-    /// The client missed too many events, or the node lacks some alerts. The stream continues, but
+    /// The client missed too many events, or the member lacks some alerts. The stream continues, but
     /// the client should read its lists again.
     Reload(Empty),
 }

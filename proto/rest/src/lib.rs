@@ -46,15 +46,15 @@ pub use agents::{
     NewAgentToken, agent_join_command,
 };
 pub use alerts::{
-    Alert, Alerts, Duplicate, Group, MatchedRoute, OtherRoute, Outcome, OutcomeKind, Priority,
-    RouteTest, Sender, SenderKind,
+    Alert, Alerts, Duplicate, Group, MatchedRoute, Outcome, OutcomeKind, Priority, RouteTest,
+    Sender, SenderKind, SkippedRoute,
 };
 pub use bundles::{
     NewRuleBundle, Rollback, RolloutState, RuleBundle, RuleBundleAdded, RuleBundleDiff, RuleBundles,
 };
 pub use cluster::{
     Addresses, AuditEntry, AuditLog, Author, AuthorKind, ConfirmedTime, Force, HealthReport,
-    MemberKeys, MemberKeysRequest, NewMember, NodeHealth, Replacement, Response, Snapshot,
+    MemberHealth, MemberKeys, MemberKeysRequest, NewMember, Replacement, Response, Snapshot,
     TimeConfirmation, TransferTarget,
 };
 pub use common::{Empty, ErrorCode, ErrorDetails, ErrorResponse, Secret};
@@ -64,9 +64,11 @@ pub use config::{
 };
 pub use findings::{Duplicates, Finding, FindingIncident, Findings, StreamEvent, StreamStatus};
 pub use incidents::decisions::{
-    Decided, DecisionAction, NewDecision, NewSilenceProposal, SeenIncident, SilenceProposal,
+    DecisionAction, DecisionResult, NewDecision, NewSilenceProposal, SeenIncident, SilenceProposal,
 };
-pub use incidents::queue::{OmittedRows, Queue, QueueCounts, QueueIncident, QueueRow, QueueRule};
+pub use incidents::queue::{
+    IncidentGroup, OmittedGroups, Queue, QueueCounts, QueueIncident, QueueRule,
+};
 pub use incidents::{
     Advice, Artifact, ArtifactKind, Artifacts, Classification, Incident, IncidentDetails,
     IncidentRule, IncidentStatus, Incidents, LogEntry, LogEntryKind, Origin, OriginKind,
@@ -74,13 +76,13 @@ pub use incidents::{
 };
 pub use notifications::{
     AlertNotification, AlertNotifications, Attempt, DeadLetter, DeadLetterSelection, DeadLetters,
-    Discarded, FailureReason, LocalAttempts, Notification, NotificationState, Notifications,
-    Receiver, ReceiverMode, ReceiverTest, Receivers, Resent, Route, Routes, Step, StepKind,
+    DiscardResult, FailureReason, LocalAttempts, Notification, NotificationState, Notifications,
+    Receiver, ReceiverMode, ReceiverTest, Receivers, ResendResult, Route, Routes, Step, StepKind,
 };
 pub use processes::{Process, ProcessAlert, ProcessTree};
 pub use response::{
-    ActiveAction, HostResponse, NewResponse, NewUndo, ResponseAction, ResponseOutcome,
-    ResponseResult, ResponseTarget, Suspension,
+    ActiveAction, HostResponse, NewResponse, ResponseAction, ResponseOutcome, ResponseResult,
+    ResponseTarget, Suspension, UndoRequest,
 };
 pub use revocations::{CertificateRole, NewRevocation, Revocation, Revocations};
 pub use rules::{Macro, Rule, RuleDefinition, RuleDetails, Rules, Verdicts};
@@ -93,6 +95,6 @@ pub use silences::{
     SilenceStatus, TopResource, TopRule,
 };
 pub use status::{
-    Component, ComponentState, Counters, History, JoiningMember, Member, Node,
+    Component, ComponentState, Counters, History, JoiningMember, LocalMember, Member,
     NotificationCounters, RaftRole, RejectedAlert, RejectionReason, Status,
 };

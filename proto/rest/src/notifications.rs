@@ -25,7 +25,7 @@ pub struct Notification {
     /// Name of the receiver.
     pub receiver: String,
     /// Summary of the content.
-    pub about: String,
+    pub summary: String,
     /// Progress of the notification: `pending`, `sending` or `failed`.
     pub state: NotificationState,
     /// When the notification was created.
@@ -107,7 +107,7 @@ pub struct AlertNotification {
     /// Name of the receiver.
     pub receiver: String,
     /// Summary of the content, such as the labels of the group.
-    pub about: String,
+    pub summary: String,
     /// Progress of the notification.
     pub state: NotificationState,
     /// When the notification was created.
@@ -170,7 +170,7 @@ pub struct DeadLetterSelection {
 
 /// The result of resending dead letters.
 #[derive(Debug, Clone, Copy, Default, Serialize, Deserialize, JsonSchema)]
-pub struct Resent {
+pub struct ResendResult {
     /// Number of notifications queued again, plus alerts that archives accepted.
     pub resent: usize,
     /// Number of pending notifications that skip their retry delay. This happens only if the
@@ -180,7 +180,7 @@ pub struct Resent {
 
 /// The result of discarding dead letters.
 #[derive(Debug, Clone, Copy, Default, Serialize, Deserialize, JsonSchema)]
-pub struct Discarded {
+pub struct DiscardResult {
     /// Number of discarded dead letters.
     pub discarded: usize,
 }
@@ -228,7 +228,7 @@ pub struct Receiver {
     pub last_error: Option<String>,
     /// When the last failed attempt ended.
     pub last_error_at: Option<String>,
-    /// Counts of the attempts that this node has made.
+    /// Counts of the attempts that this member has made.
     pub local_attempts: LocalAttempts,
     /// Number of alerts that the archive has accepted.
     pub archived: u64,
@@ -246,7 +246,7 @@ string_enum! {
     }
 }
 
-/// Attempts of one node to deliver notifications.
+/// Attempts of one member to deliver notifications.
 #[derive(Debug, Clone, Copy, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct LocalAttempts {
@@ -262,8 +262,8 @@ pub struct LocalAttempts {
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct ReceiverTest {
-    /// Name of the node that sent the test notification.
-    pub node: String,
+    /// Name of the member that sent the test notification.
+    pub member: String,
     /// Whether the receiver accepted the test notification.
     pub delivered: bool,
     /// Time until the response.

@@ -31,7 +31,7 @@ string_enum! {
         Applied = "applied",
         WouldApply = "would_apply",
         Gone = "gone",
-        Refused = "refused",
+        Rejected = "rejected",
         Unsupported = "unsupported",
         Failed = "failed",
         Undone = "undone",
@@ -52,7 +52,7 @@ pub struct HostResponse {
     /// Why requests are only dry runs now, if they are.
     pub dry_run: Option<String>,
     /// What keeps actions from working, if anything does.
-    pub problem: Option<String>,
+    pub error: Option<String>,
     /// The pauses and isolations of the incident's origin.
     pub active: Vec<ActiveAction>,
 }
@@ -100,7 +100,7 @@ pub struct NewResponse {
 /// The end of a pause or an isolation.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-pub struct NewUndo {
+pub struct UndoRequest {
     /// The host of the action.
     pub hostname: String,
     /// The `id` of the active action.
@@ -123,7 +123,7 @@ pub struct ResponseResult {
     /// The number of all its processes.
     pub processes: u32,
     /// What a person should know before taking the action.
-    pub caveat: Option<String>,
+    pub warning: Option<String>,
 }
 
 /// Whether response is suspended in the whole cluster.

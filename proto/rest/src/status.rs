@@ -8,41 +8,41 @@ use serde::{Deserialize, Serialize};
 use crate::alerts::Sender;
 use crate::string_enum::string_enum;
 
-/// The cluster as seen by one node.
+/// The cluster as seen by one member.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct Status {
-    /// The node that has responded.
-    pub node: Node,
+    /// The member that has responded.
+    pub member: LocalMember,
     /// ID of the cluster.
     pub cluster_id: Option<String>,
-    /// Role of this node in the cluster.
+    /// Role of this member in the cluster.
     pub role: RaftRole,
     /// ID of the leader.
     pub leader: Option<u64>,
     /// Raft term.
     pub term: u64,
-    /// Index of the last entry in the log of this node.
+    /// Index of the last entry in the log of this member.
     pub last_log_index: Option<u64>,
-    /// Index of the last log entry that this node has applied.
+    /// Index of the last log entry that this member has applied.
     pub applied_index: Option<u64>,
     /// Index of the last log entry in the latest snapshot.
     pub snapshot_index: Option<u64>,
-    /// Milliseconds since a quorum last responded. Absent unless this node is the leader.
+    /// Milliseconds since a quorum last responded. Absent unless this member is the leader.
     pub last_quorum_contact_ms: Option<u64>,
     /// The members of the cluster.
     pub members: Vec<Member>,
     /// Members that were added and have not joined yet.
     pub joining: Vec<JoiningMember>,
-    /// Whether this node can serve requests.
+    /// Whether this member can serve requests.
     pub ready: bool,
-    /// Why this node cannot serve requests.
+    /// Why this member cannot serve requests.
     pub not_ready: Option<String>,
-    /// The alerts that this node stores.
+    /// The alerts that this member stores.
     pub history: History,
     /// The counters of the whole cluster.
     pub counters: Counters,
-    /// The latest alerts that the HTTP input of this node rejected, newest first. They are lost
+    /// The latest alerts that the HTTP input of this member rejected, newest first. They are lost
     /// unless their sender retries.
     pub rejected_alerts: Vec<RejectedAlert>,
     /// The components of all members that respond, and the receivers.
@@ -50,7 +50,7 @@ pub struct Status {
 }
 
 string_enum! {
-    /// Role of a node in the cluster.
+    /// Role of a member in the cluster.
     pub enum RaftRole {
         Leader = "leader",
         Follower = "follower",
@@ -67,8 +67,8 @@ pub struct Component {
     /// Name of the component. Aggregators have for example `commits`, `disk`, `clock`, `history`,
     /// `backups` and `receiver/NAME`. Agents have others, such as `detect` and `rules`.
     pub name: String,
-    /// ID of the node with the component. Absent for those of the whole cluster, such as receivers.
-    pub node: Option<u64>,
+    /// ID of the member with the component. Absent for those of the whole cluster, such as receivers.
+    pub member: Option<u64>,
     /// Health of the component.
     pub state: ComponentState,
     /// Why the component has this state.
@@ -119,15 +119,15 @@ string_enum! {
     }
 }
 
-/// A node.
+/// The member that served the request.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
-pub struct Node {
-    /// ID of the node.
+pub struct LocalMember {
+    /// ID of the member.
     pub id: u64,
-    /// Name of the node.
+    /// Name of the member.
     pub name: String,
-    /// Release of Tiercel that the node runs.
+    /// Release of Tiercel that the member runs.
     pub version: String,
 }
 
@@ -147,7 +147,7 @@ pub struct Member {
     pub voter: bool,
     /// Whether the member is the leader.
     pub leader: bool,
-    /// Index of the last log entry that the member has. Absent unless the responding node is the
+    /// Index of the last log entry that the member has. Absent unless the responding member is the
     /// leader.
     pub match_index: Option<u64>,
 }
@@ -166,7 +166,7 @@ pub struct JoiningMember {
     pub ingest: String,
 }
 
-/// Alerts that this node stores.
+/// Alerts that this member stores.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct History {
@@ -178,9 +178,9 @@ pub struct History {
     pub newest_at: Option<String>,
     /// Alerts that are not written yet.
     pub queued: u64,
-    /// Alerts that this node lacks now.
+    /// Alerts that this member lacks now.
     pub missing: u64,
-    /// Number of alerts that did not reach the history through the log since the node started.
+    /// Number of alerts that did not reach the history through the log since the member started.
     pub dropped: u64,
     /// Alerts removed because the history was full.
     pub evicted: u64,

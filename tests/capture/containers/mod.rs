@@ -213,7 +213,7 @@ fn first_event_of_a_docker_container_has_metadata() {
 #[test]
 fn default_rules_report_a_container_with_a_sensitive_path_of_the_host() {
     const TEST: &str = "host-path";
-    const RULE: &str = "Container started with a sensitive host path";
+    const RULE: &str = "Container started with a sensitive host mount";
     if let Some(why) = missing_kernel_support() {
         return skip(TEST, &why);
     }

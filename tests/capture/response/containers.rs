@@ -357,7 +357,7 @@ fn nothing_is_killed_without_metadata() {
         wait_for_record(
             &host.agent,
             "kill",
-            "refused",
+            "rejected",
             "the metadata of the container is missing",
         )
     }));
@@ -394,7 +394,7 @@ fn policy_that_kills_on_every_exec_spares_the_runtime_and_ends_with_the_budget()
     // in it is killed.
     docker.run("shop", "while :; do read x </dev/zero; done");
     wait_for_record(&host.agent, "kill", "applied", "(sh -c while");
-    wait_for_record(&host.agent, "kill", "refused", "a container runtime");
+    wait_for_record(&host.agent, "kill", "rejected", "a container runtime");
     wait_for("the end", LIMIT, || {
         (docker.inspect("shop", "ExitCode") == "137").then_some(())
     })

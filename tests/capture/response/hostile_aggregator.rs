@@ -117,11 +117,11 @@ impl Aggregator {
                 .find(|it| it.pid == pid && it.command_line.contains("sleep"))?;
             Some((process, running.response.unwrap_or_default()))
         };
-        let (process, offer) = wait_for("the process", LIMIT, find).unwrap();
+        let (process, capabilities) = wait_for("the process", LIMIT, find).unwrap();
 
         v1::Respond {
             id: rand::random::<u64>().to_string(),
-            ticket: offer.ticket,
+            ticket: capabilities.ticket,
             action: action.parse::<Action>().unwrap().into(),
             target: if action == "collect" {
                 Target::Process.into()
@@ -186,7 +186,7 @@ async fn read_stream(
                 };
                 send(&stream, forward_response::Kind::Ack(ack));
             } else if let forward_request::Kind::Activity(_) = kind {
-                let outcome = v1::activity_ack::Outcome::Unwanted.into();
+                let outcome = v1::activity_ack::Outcome::NoIncident.into();
                 send(
                     &stream,
                     forward_response::Kind::ActivityAck(v1::ActivityAck { outcome }),
@@ -321,15 +321,15 @@ fn each_switch_keeps_each_action_from_its_target() {
         ),
         (
             json!({ "actions": [] }),
-            ("refused", "`response.actions` of the node lacks"),
+            ("rejected", "`response.actions` of the node lacks"),
         ),
         (
             json!({ "manual": [] }),
-            ("refused", "`response.manual` of the node lacks"),
+            ("rejected", "`response.manual` of the node lacks"),
         ),
         (
             json!({ "protect": { "images": ["db"] } }),
-            ("refused", "it may be protected"),
+            ("rejected", "it may be protected"),
         ),
         (
             json!({ "mode": "off" }),
@@ -359,7 +359,7 @@ fn each_switch_keeps_each_action_from_its_target() {
 }
 
 #[test]
-fn stale_repeated_and_misdirected_requests_are_refused_and_recorded() {
+fn stale_repeated_and_misdirected_requests_are_rejected_and_recorded() {
     if relaunch_outside_login() {
         return;
     }
@@ -385,16 +385,16 @@ fn stale_repeated_and_misdirected_requests_are_refused_and_recorded() {
     let expired = with_ticket(&victim, |it| {
         it.issued_boot_nanos = it.issued_boot_nanos.saturating_sub(61_000_000_000)
     });
-    check(&victim, expired, "refused", "the request has expired");
+    check(&victim, expired, "rejected", "the request has expired");
     let from_the_future = with_ticket(&victim, |it| it.issued_boot_nanos = u64::MAX);
     check(
         &victim,
         from_the_future,
-        "refused",
+        "rejected",
         "the request has expired",
     );
     let misdirected = with_ticket(&victim, |it| it.run ^= 1);
-    check(&victim, misdirected, "refused", "for another node");
+    check(&victim, misdirected, "rejected", "for another node");
 
     // An unset or unknown number must not fall back to some action or target.
     for number in [0, 99] {
@@ -424,7 +424,7 @@ fn stale_repeated_and_misdirected_requests_are_refused_and_recorded() {
     check(
         &victim,
         innocent.clone(),
-        "refused",
+        "rejected",
         "has raised no alert on this node",
     );
     check(
@@ -447,7 +447,7 @@ fn stale_repeated_and_misdirected_requests_are_refused_and_recorded() {
         ..victim.request("collect")
     };
     check(&victim, collect.clone(), "applied", "/response/evidence/1");
-    check(&victim, collect, "refused", "already handled this request");
+    check(&victim, collect, "rejected", "already handled this request");
 
     // Neither an undo nor a suspension refills the budget.
     for _ in 0..2 {

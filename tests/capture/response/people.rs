@@ -74,7 +74,7 @@ fn request_is_carried_out_and_audited_once_although_the_leader_is_killed() {
     wait_for_record(
         &web.agent,
         "collect",
-        "refused",
+        "rejected",
         "already handled this request",
     );
     assert_eq!(

@@ -310,13 +310,13 @@ fn time_from_the_event_to_the_kill_is_measured() {
 }
 
 #[test]
-fn policy_is_a_dry_run_while_its_rule_is_on_trial() {
-    let Some(fleet) = Fleet::start("response-trial", 1) else {
+fn policy_is_a_dry_run_while_its_rule_is_in_canary_period() {
+    let Some(fleet) = Fleet::start("response-canary", 1) else {
         return;
     };
     let key = fleet.scratch.join("rules.key").display().to_string();
     let public_key = fleet.ctl(&["rules", "keygen", &key]);
-    let scope = Scope::create("response-trial").unwrap();
+    let scope = Scope::create("response-canary").unwrap();
     let node = fleet.node_with("web", 0, scope, |config| {
         let policies = policy(&["kill"], "process");
         config["response"] = permitting_all(&fleet.scratch, json!({ "policies": policies }));
@@ -333,7 +333,7 @@ fn policy_is_a_dry_run_while_its_rule_is_on_trial() {
         &rules,
         "--signing-key",
         &key,
-        "--trial",
+        "--canary-period",
         "10m",
         "--remove-rules",
     ]);
@@ -347,7 +347,10 @@ fn policy_is_a_dry_run_while_its_rule_is_on_trial() {
     let mut program = node.scope.command(Path::new("/usr/bin/perl"));
     let mut suspect = program.args(["-e", "sleep 100", "alarm"]).spawn().unwrap();
     let record = wait_for_record(&node.agent, "kill", "would_apply", "perl");
-    assert_eq!(record["response.detail"], "a rule bundle is on trial");
+    assert_eq!(
+        record["response.detail"],
+        "a rule bundle is in its canary period"
+    );
     assert_eq!(suspect.try_wait().unwrap(), None);
 
     suspect.kill().unwrap();
@@ -368,21 +371,26 @@ fn each_switch_keeps_a_policy_from_its_target() {
         (
             "policies",
             for_others,
-            "refused",
+            "rejected",
             "`k8s.ns.name`, which has no value",
         ),
         ("mode", json!("dry_run"), "would_apply", "`response.mode`"),
-        ("actions", json!(["pause"]), "refused", "`response.actions`"),
+        (
+            "actions",
+            json!(["pause"]),
+            "rejected",
+            "`response.actions`",
+        ),
         (
             "targets",
             json!("containers"),
-            "refused",
+            "rejected",
             "`response.targets`",
         ),
         (
             "protect",
             json!({ "executables": ["/usr/bin/perl"] }),
-            "refused",
+            "rejected",
             "`response.protect.executables`",
         ),
     ]
@@ -465,6 +473,6 @@ fn policy_does_not_act_on_an_old_event() {
     std::thread::sleep(std::time::Duration::from_millis(10_500));
     host.agent.daemon().resume().unwrap();
 
-    wait_for_record(&host.agent, "kill", "refused", "older than 10 seconds");
+    wait_for_record(&host.agent, "kill", "rejected", "older than 10 seconds");
     assert!(is_running(suspect));
 }

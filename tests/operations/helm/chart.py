@@ -48,7 +48,7 @@ def install(values, *arguments, variables={}, chart=CHART, release="falco"):
                 Path(directory, "variables").mkdir()
                 for key, value in variables.items() if program == "aggregator" else []:
                     Path(directory, "variables", key).write_text(value)
-                options = [f"--program={program}", f"--variables={directory}/variables", f"--base={directory}/base", f"--output-dir={directory}"]
+                options = [f"--daemon={program}", f"--variables={directory}/variables", f"--base={directory}/base", f"--output-dir={directory}"]
                 convert("-", *options, text=base64.b64decode(secret["data"]["values.yaml"]).decode())
                 text = Path(directory, f"{program}.yaml").read_text()
                 for file in Path(directory).glob("*-*"):

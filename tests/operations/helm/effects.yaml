@@ -39,7 +39,7 @@
     - "credentials_file: FILE_WITH_7b226175746873223a7b2272223a7b22757365726e616d65223a2275222c2270617373776f7264223a22703b71227d7d7d, files: [falco_rules.yaml, falco-incubating_rules.yaml], interval: 0s"
     - "files: [/etc/tiercel/rules.d, /own/b.yaml]"
     - "skip_missing: true"
-    - "switches: [{disable: {tag: network}}]"
+    - "overrides: [{disable: {tag: network}}]"
     - "append_output: [{fields: [proc.cwd], formatted_fields: {a: '%b'}, source: syscall, text: on %evt.cpu}]"
   aggregator: ["falco.rules_files[/no/c.yaml]: no volume has this path"]
 - {values: {customRules: {a.yaml: "[]"}, falco: {rules_files: [/etc/falco/rules.d]}}, agent: ["artifacts: []", "builtin: true"]}

@@ -76,7 +76,7 @@ fn check(source: &str, text: &str) {
 
     // Add the settings that an import cannot know.
     let own = format!(
-        "node: {{id: 1}}\ntls: {{ca_file: {ca}, cert_file: {certificate}, key_file: {key}}}\n"
+        "member: {{id: 1}}\ntls: {{ca_file: {ca}, cert_file: {certificate}, key_file: {key}}}\n"
     );
 
     // The test does not run in a pod, so the URL of Kubernetes must be given.
@@ -115,7 +115,7 @@ fn invalid_values_of_falco_become_notes_and_the_rest_is_used() {
         .issue(Role::Aggregator, "aggregator-1")
         .unwrap();
     let base = serde_json::json!({
-        "node": {"id": 1}, "tls": {"ca_file": tls.ca, "cert_file": tls.certificate, "key_file": tls.key},
+        "member": {"id": 1}, "tls": {"ca_file": tls.ca, "cert_file": tls.certificate, "key_file": tls.key},
         "route": {"receiver": "log"}, "receivers": [{"name": "log", "stdout": {}}],
     });
 
@@ -133,7 +133,7 @@ fn invalid_values_of_falco_become_notes_and_the_rest_is_used() {
     let aggregator = binary("tiercel-aggregator").unwrap();
     let mut import = Command::new(binary("tiercelctl").unwrap());
     import.args(
-        "config import falco-values values --program=aggregator --variables=variables --base=base"
+        "config import falco-values values --daemon=aggregator --variables=variables --base=base"
             .split(' '),
     );
     import

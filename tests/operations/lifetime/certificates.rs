@@ -21,7 +21,7 @@ fn absent_host_returns_within_the_grace_period_and_is_listed_after_it() {
     site.machine("removed").switch_on();
     site.raise("laptop", "back-0");
     site.expect_marks(&marks("back", 1));
-    site.expect_agent("removed", "refused");
+    site.expect_agent("removed", "rejected");
     site.discard("laptop");
     site.discard("removed");
 
@@ -29,28 +29,28 @@ fn absent_host_returns_within_the_grace_period_and_is_listed_after_it() {
     site.pass_days(84);
     site.machine("forgotten").switch_on();
     site.raise("forgotten", "late-0");
-    site.expect_agent("forgotten", "refused");
+    site.expect_agent("forgotten", "rejected");
     site.expect("tiercelctl agents show forgotten", "tiercel-agent join");
-    site.expect_warning("2 refused");
-    site.expect_notification("agent refused");
+    site.expect_warning("2 rejected");
+    site.expect_notification("agent rejected");
     let health = site.machine("forgotten").agent_health().unwrap();
     assert!(health.contains("tiercel-agent join"), "{health}");
 
     // `tiercel-agent join`, which the messages above recommend, connects the agent again. The alert
-    // that it raised while it was refused then arrives.
+    // that it raised while it was rejected then arrives.
     site.expect(&Site::join_commands("forgotten"), "joined as");
     site.expect_agent("forgotten", "connected");
     site.expect_marks(&marks("late", 1));
 }
 
 #[test]
-fn refused_agent_is_a_warning_unless_it_is_still_revoked() {
+fn rejected_agent_is_a_warning_unless_it_is_still_revoked() {
     let Some(mut site) = Site::start(1, Value::Null) else {
         return;
     };
     site.add_agent("web");
     site.run("tiercelctl revoke agent web --reason 'found a miner'");
-    site.expect_agent("web", "refused");
+    site.expect_agent("web", "rejected");
     site.expect_no_warnings();
 
     site.expect(&Site::join_commands("web"), "joined as");
@@ -59,7 +59,7 @@ fn refused_agent_is_a_warning_unless_it_is_still_revoked() {
 
     site.pass_days(100);
     site.machine("web").switch_on();
-    site.expect_warning("1 refused");
+    site.expect_warning("1 rejected");
 
     site.machine("web").shut_down();
     site.run("tiercelctl revoke agent web");
@@ -75,15 +75,15 @@ fn revoked_agent_that_is_removed_is_not_listed_again() {
         site.add_agent(name);
     }
     site.run("tiercelctl revoke agent removed");
-    site.expect_agent("removed", "refused");
+    site.expect_agent("removed", "rejected");
     site.run("tiercelctl agents remove removed");
 
-    // The agent `removed` keeps trying to connect. Once `witness` is listed as refused, the cluster
+    // The agent `removed` keeps trying to connect. Once `witness` is listed as rejected, the cluster
     // has also had enough time to list `removed` again, which it must not do.
     site.machine("removed").shut_down();
     site.machine("removed").switch_on();
     site.run("tiercelctl revoke agent witness");
-    site.expect_agent("witness", "refused");
+    site.expect_agent("witness", "rejected");
     site.run("! tiercelctl agents show removed");
 }
 
@@ -130,7 +130,7 @@ fn member_without_the_key_of_the_ca_reports_the_end_of_its_certificate() {
 }
 
 #[test]
-fn name_that_resembles_another_node_is_refused() {
+fn name_that_resembles_another_node_is_rejected() {
     let Some(mut site) = Site::start(1, Value::Null) else {
         return;
     };

@@ -81,12 +81,12 @@ fn alerts_without_an_ack_in_a_snapshot_of_the_disk_are_stored_once() {
 }
 
 #[test]
-fn alerts_of_a_twin_that_was_killed_before_it_could_send_them_arrive() {
+fn alerts_of_a_clone_that_was_killed_before_it_could_send_them_arrive() {
     let Some(mut site) = Site::start(1, Value::Null) else {
         return;
     };
     site.add_agent("web");
-    copy_spool_with_unacked(&mut site, &marks("twin", 3));
+    copy_spool_with_unacked(&mut site, &marks("clone", 3));
     site.machine("web").cut_power();
     site.run("rm -r web/spool");
 
@@ -96,9 +96,9 @@ fn alerts_of_a_twin_that_was_killed_before_it_could_send_them_arrive() {
     raise_all(&site, "web", marks("original", 10), &mut all);
     site.machine("web").cut_power();
 
-    // A twin is a clone of a running machine, so it gives its alerts the same IDs as the original.
-    // A test cannot clone the memory of a process, so it builds the spool that a twin would leave:
-    // the segment with the three `twin` alerts gets the file name, and thus the IDs, of the segment
+    // A clone of a running machine gives its alerts the same IDs as the original.
+    // A test cannot clone the memory of a process, so it builds the spool that a clone would leave:
+    // the segment with the three `clone` alerts gets the file name, and thus the IDs, of the segment
     // with the ten `original` alerts.
     site.run(
         "name=$(echo web/spool/*-0-*.segment)
@@ -106,7 +106,7 @@ fn alerts_of_a_twin_that_was_killed_before_it_could_send_them_arrive() {
          cp snapshot/*-0-*.segment $name",
     );
     site.machine("web").switch_on();
-    all.extend(marks("twin", 3));
+    all.extend(marks("clone", 3));
     site.expect_marks(&all);
 }
 

@@ -102,7 +102,7 @@ fn refused_alerts_block_no_others(refusal: u16) {
 
     expect_count("/pager", "harmless", 5);
     expect_count("/logs", "harmless", 5);
-    expect_count("/pager", "notification refused", 12);
+    expect_count("/pager", "notification rejected", 12);
     site.expect(
         "tiercelctl dead-letters list --receiver logs -o json | jq -s length | grep -x 12",
         "",

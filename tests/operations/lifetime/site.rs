@@ -86,7 +86,7 @@ impl Site {
         for (id, name) in (1..).zip(&names) {
             site.install_member(name);
             let config = &mut site.machine(name).config;
-            config["node"]["id"] = json!(id);
+            config["member"]["id"] = json!(id);
             let listen = &config["listen"];
             founders.push(json!({"id": id, "raft": listen["raft"], "ingest": listen["ingest"]}));
         }
@@ -137,7 +137,7 @@ impl Site {
         let file = |file: &str| self.path(name).join(file);
         let [ingest, raft, http_input, api] = [(); 4].map(|()| free_address().unwrap());
         let mut config = json!({
-            "node": {"name": name},
+            "member": {"name": name},
             "data_dir": file("data"),
             "listen": {"ingest": ingest, "raft": raft, "http_input": http_input, "api": api},
             "tls": {
@@ -431,7 +431,8 @@ impl Machine {
         arguments.extend([program.to_str().unwrap(), "run", "--config"]);
         arguments.push(config.to_str().unwrap());
 
-        let name = self.config["node"]["name"].as_str().unwrap();
+        let identity = self.config.get("member").unwrap_or(&self.config["node"]);
+        let name = identity["name"].as_str().unwrap();
         let daemon = Daemon::start(name, Path::new("env"), &arguments, &self.directory);
         self.daemon = Some(daemon.unwrap());
     }

@@ -169,7 +169,7 @@ impl Year {
         self.site.install_member("m7");
         let machine = self.site.machine("m7");
         let founder = json!({"id": 1, "raft": listen["raft"], "ingest": listen["ingest"]});
-        machine.config["node"]["id"] = json!(1);
+        machine.config["member"]["id"] = json!(1);
         machine.config["cluster"] = json!({"bootstrap": true, "members": [founder]});
         machine.config["listen"] = listen;
         machine.write_config();

@@ -32,12 +32,12 @@ pub(super) const STEPS: &[AttackStep] = &[
     ),
     step(
         "among-devices",
-        "File hidden among the devices",
+        "File hidden in /dev",
         "echo x > /dev/ttyop",
     ),
     step(
         "terminal",
-        "Shell with a terminal in a container",
+        "Interactive shell in a container",
         "mkdir -p /dev/pts; mount -t devpts none /dev/pts\n\
          python3 -c \"import pty; pty.spawn(['bash', '-c', 'true'])\" < /dev/null",
     ),
@@ -57,7 +57,7 @@ pub(super) const STEPS: &[AttackStep] = &[
     ),
     step(
         "dropped",
-        "Program started that is not in the image",
+        "New executable run in a container",
         "mkdir $T/l $T/o $T/s; mount -t tmpfs none $T/s; mkdir $T/s/u $T/s/w\n\
          mount -t overlay -o lowerdir=$T/l,upperdir=$T/s/u,workdir=$T/s/w none $T/o; cp /bin/true $T/o/dropped; $T/o/dropped",
     ),
@@ -78,12 +78,12 @@ pub(super) const STEPS: &[AttackStep] = &[
     ),
     step(
         "disk",
-        "Disk or memory of the host opened in a container",
+        "Host disk or memory opened in a container",
         "touch /dev/sda; head -c 1 /dev/sda",
     ),
     step(
         "token",
-        "Kubernetes service token read by a shell tool",
+        "Kubernetes service account token read by a shell utility",
         "D=$T/secrets/kubernetes.io/serviceaccount; mkdir -p $D; echo x > $D/token; cat $D/token > /dev/null",
     ),
     step(
@@ -115,7 +115,7 @@ pub(super) const STEPS: &[AttackStep] = &[
     ),
     step(
         "linked-directory",
-        "Program directory written",
+        "System binary added or changed",
         "ln -s /usr/bin programs; ln -s /tmp/x programs/x",
     ),
 ];

@@ -6,12 +6,12 @@ use crate::harness::workloads::attack_steps::{AttackStep, repeated_step, step};
 pub(super) const STEPS: &[AttackStep] = &[
     step(
         "creat",
-        "Program directory written",
+        "System binary added or changed",
         "in_image 'way creat /usr/bin/x'",
     ),
     step(
         "unlink-linked-directory",
-        "Program removed or renamed",
+        "System binary removed or renamed",
         "in_image 'ln -s /usr /u; rm /u/bin/true; sleep 2'",
     ),
     step(
@@ -26,7 +26,7 @@ pub(super) const STEPS: &[AttackStep] = &[
     ),
     step(
         "fanotify",
-        "File accesses intercepted by unexpected program",
+        "File access intercepted by unexpected program",
         "way fanotify",
     ),
     step(
@@ -36,17 +36,17 @@ pub(super) const STEPS: &[AttackStep] = &[
     ),
     step(
         "unnamed-program",
-        "Program run from a file without a name",
+        "Program run from an unlinked file",
         "way run_unnamed",
     ),
     step(
         "deleted-program",
-        "Program run from a file without a name",
+        "Program run from an unlinked file",
         "cp /bin/true gone; (exec 5< gone; rm gone; /dev/fd/5)",
     ),
     step(
         "proc-mem",
-        "Memory of another process written",
+        "Process memory injection",
         "(: >> /proc/$$/task/$$/mem)",
     ),
     step(
@@ -56,19 +56,19 @@ pub(super) const STEPS: &[AttackStep] = &[
     ),
     step(
         "renamed-parent",
-        "Process took the name of a trusted program",
+        "Process masquerading as a trusted program",
         "way read_as dnf",
     ),
     step("renamed-to-runtime", SENSITIVE_READ, "way read_as runc"),
     step("renamed-to-login", SENSITIVE_READ, "way read_as sshd"),
     step(
         "kernel-thread",
-        "Process took the name of a trusted program",
+        "Process masquerading as a trusted program",
         r#"perl -e '$0 = "[kworker/0:1]"'"#,
     ),
     step(
         "linked-name",
-        "Process took the name of a trusted program",
+        "Process masquerading as a trusted program",
         "ln -s /bin/bash ansible; ./ansible -c true",
     ),
     step(
@@ -103,7 +103,7 @@ pub(super) const STEPS: &[AttackStep] = &[
     ),
     step(
         "padded-arguments",
-        "Arguments too long to be checked",
+        "Command line too long to inspect",
         "bash -c \"$(printf %5000s) true stratum+tcp\"",
     ),
     step(
@@ -113,7 +113,7 @@ pub(super) const STEPS: &[AttackStep] = &[
     ),
     step(
         "history-truncated",
-        "Shell history removed",
+        "Shell history cleared",
         "echo ls >> .bash_history; truncate -s 0 .bash_history",
     ),
     step(

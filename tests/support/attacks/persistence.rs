@@ -2,9 +2,9 @@
 
 use crate::harness::workloads::attack_steps::{AttackStep, step};
 
-const KEYS: &str = "SSH login key added";
-const SHELL: &str = "Shell start-up file changed";
-const UNIT: &str = "Service unit or start script changed";
+const KEYS: &str = "SSH authorized keys changed";
+const SHELL: &str = "Shell startup file changed";
+const UNIT: &str = "Service unit or startup script changed";
 const COMMON: &[&str] = &["rename", "link", "symlink", "unnamed"];
 
 /// A file that attackers change to stay on a host.
@@ -44,13 +44,13 @@ const PLACES: &[Place] = &[
     },
     Place {
         name: "preload",
-        rule: "Loader preload file changed",
+        rule: "Dynamic loader preload file changed",
         file: "/etc/ld.so.preload",
         ways: &["proc-root"],
     },
     Place {
         name: "pam",
-        rule: "Login policy changed",
+        rule: "Authentication configuration changed",
         file: "/etc/pam.d/x",
         ways: &["symlink"],
     },
@@ -62,7 +62,7 @@ const PLACES: &[Place] = &[
     },
     Place {
         name: "etc",
-        rule: "File below /etc written",
+        rule: "File written under /etc",
         file: "/etc/x.conf",
         ways: &["rename"],
     },

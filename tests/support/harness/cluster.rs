@@ -268,7 +268,7 @@ impl Cluster {
         let added = wait_for_success("a join token", limit, || {
             self.post(through, "/api/v1/cluster/members", &request)
         })?;
-        let id = added["node"]
+        let id = added["member"]
             .as_u64()
             .context("the response has no node ID")?;
         let token = added["token"]
@@ -345,7 +345,7 @@ impl Node {
             .map(|(id, member): (u64, _)| json!({ "id": id, "raft": member.raft, "ingest": member.ingest }));
         let own = all[usize::try_from(id - 1).context("failed to convert an ID")?];
         let mut config = json!({
-            "node": { "id": id, "name": name },
+            "member": { "id": id, "name": name },
             "data_dir": host.disk.as_ref().unwrap_or(&directory).join("data"),
             "listen": own.section(),
             "tls": tls_section(&pki.issue_at(Role::Aggregator, &name, host.address)?),
@@ -383,7 +383,7 @@ impl Node {
         std::fs::write(&token_file, token).context("failed to write the join token")?;
 
         let mut config = self.config()?;
-        config["node"] = json!({ "name": name });
+        config["member"] = json!({ "name": name });
         config["data_dir"] = json!(self.host.disk.as_ref().unwrap_or(&directory).join(name));
         config["listen"] = addresses.section();
         config["tls"] = tls_section(&pki.issue_at(Role::Aggregator, name, self.host.address)?);

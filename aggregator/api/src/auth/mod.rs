@@ -437,7 +437,7 @@ fn authenticate_certificate(api: &Api, peer: &Peer) -> Result<Option<Principal>,
         tracing::warn!(
             peer = peer.address.to_string(),
             client = name,
-            "refused a revoked certificate"
+            "rejected a revoked certificate"
         );
         return Err(ApiError::Unauthorized {
             message: "the client certificate is revoked",

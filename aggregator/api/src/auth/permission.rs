@@ -34,7 +34,7 @@ pub(crate) enum Permission {
     RevokeCertificates,
     /// Read and change the shared configuration, which can contain secrets.
     ManageConfig,
-    /// Push, release and withdraw rule bundles.
+    /// Push, promote and roll back rule bundles.
     ManageRules,
     /// Download the replicated state, and write snapshots.
     Backup,

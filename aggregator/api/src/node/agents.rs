@@ -7,7 +7,7 @@ use futures::future::BoxFuture;
 use tiercel_proto::v1::{agent_request, agent_response};
 
 /// Asks agents, whichever member they are connected to.
-pub trait AskAgents: Send + Sync + 'static {
+pub trait QueryAgents: Send + Sync + 'static {
     /// Sends a request to the agents with these names, and returns at most a second after the timeout.
     ///
     /// The result lacks the agents that are not connected to a member that responds. Any answer can be

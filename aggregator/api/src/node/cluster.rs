@@ -64,7 +64,7 @@ pub struct ReplicatedCounters {
     /// Number of agents in each state.
     pub agents: Vec<(AgentState, usize)>,
     /// Heartbeats of agents that are not listed because the limit is reached.
-    pub agents_rejected: u64,
+    pub agent_limit_exceeded: u64,
     /// Last error of each receiver that has had one.
     pub last_errors: BTreeMap<Text, LastError>,
     pub archives: BTreeMap<Text, ArchiveProgress>,
@@ -96,7 +96,7 @@ impl ReplicatedCounters {
             waiting: state.waiting_len(),
             dead_letters: state.dead_letters_len(),
             agents: agents.into(),
-            agents_rejected: state.agents().rejected(),
+            agent_limit_exceeded: state.agents().rejected(),
             last_errors: state.last_errors().clone(),
             archives: state
                 .archives()

@@ -79,7 +79,7 @@ impl Default for InputStats {
     fn default() -> Self {
         let requests = |status: &'static str| {
             counter!(
-                description: "Requests to the HTTP input of this node.",
+                description: "Requests to the HTTP input of this member.",
                 "falcosecurity_falcosidekick_inputs_total",
                 "source" => "requests",
                 "status" => status,
@@ -89,12 +89,12 @@ impl Default for InputStats {
             accepted: requests("accepted"),
             rejected: requests("rejected"),
             corrected_alerts: counter!(
-                description: "Alerts from the HTTP input of this node with values that were not valid JSON.",
+                description: "Alerts from the HTTP input of this member with values that were not valid JSON.",
                 "tiercel_aggregator_http_input_alerts_corrected_total",
             ),
             rejected_alerts: RejectionReason::ALL.map(|reason| {
                 counter!(
-                    description: "Alerts that the HTTP input of this node rejected, by reason. Falco does not send them again.",
+                    description: "Alerts that the HTTP input of this member rejected, by reason. Falco does not send them again.",
                     "tiercel_aggregator_http_input_alerts_rejected_total",
                     "reason" => reason.name(),
                 )

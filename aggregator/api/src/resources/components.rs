@@ -7,10 +7,10 @@ use tiercel_state::{UnixMillis, rfc3339};
 
 use crate::resources::to_rest;
 
-pub(crate) fn describe(node: Option<NodeId>, component: &Component) -> rest::Component {
+pub(crate) fn describe(member: Option<NodeId>, component: &Component) -> rest::Component {
     rest::Component {
         name: component.name.clone(),
-        node,
+        member,
         state: to_rest::component_state(component.state),
         reason: component.reason.clone(),
         since: rfc3339(UnixMillis(component.since_ms)),

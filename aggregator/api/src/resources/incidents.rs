@@ -4,7 +4,7 @@ use std::cmp::Reverse;
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 
-use tiercel_alert::{Origin, Priority, RowKey, Tactics};
+use tiercel_alert::{IncidentGroupKey, Origin, Priority, Tactics};
 use tiercel_detection::search::SearchCondition;
 use tiercel_history::{Filter, IncidentCounts, Query};
 use tiercel_proto::AlertId;
@@ -25,7 +25,7 @@ pub(crate) struct Found {
     pub(crate) is_complete: bool,
 }
 
-/// Sorts incidents and rows as the queue does, the most urgent first: by priority, then by the
+/// Sorts incidents and groups as the queue does, the most urgent first: by priority, then by the
 /// number of tactics, then by the latest alert. The number of alerts is ignored, because noise has
 /// the most alerts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -297,16 +297,20 @@ pub(crate) fn parse_classification(name: &str) -> Result<Classification, ApiErro
         .ok_or_else(|| ApiError::parameter("classification", format!("`{name}` is unknown"), hint))
 }
 
-pub(crate) fn parse_row(text: &str) -> Result<RowKey, ApiError> {
+pub(crate) fn parse_group(text: &str) -> Result<IncidentGroupKey, ApiError> {
     let key = u128::from_str_radix(text, 16).map_err(|_| {
         let hint = "`tiercelctl incidents queue` shows the keys";
-        ApiError::parameter("row", format!("`{text}` is not the key of a row"), hint)
+        ApiError::parameter(
+            "group",
+            format!("`{text}` is not an incident group key"),
+            hint,
+        )
     })?;
-    Ok(RowKey(key))
+    Ok(IncidentGroupKey(key))
 }
 
-pub(crate) fn format_row(row: RowKey) -> String {
-    format!("{:032x}", row.0)
+pub(crate) fn format_group(group: IncidentGroupKey) -> String {
+    format!("{:032x}", group.0)
 }
 
 pub(crate) fn describe(incident: &Incident) -> rest::Incident {
@@ -327,7 +331,7 @@ pub(crate) fn describe(incident: &Incident) -> rest::Incident {
         revision: incident.revision,
         name: incident.origin.to_string(),
         origin: describe_origin(&incident.origin),
-        row: format_row(incident.row),
+        group: format_group(incident.incident_group),
         priority: to_rest::priority(incident.priority),
         status: to_rest::incident_status(incident.status),
         status_since: incident.last_status_change().map(|entry| rfc3339(entry.at)),

@@ -87,7 +87,7 @@ pub(crate) fn notification(info: &NotificationInfo) -> rest::Notification {
     rest::Notification {
         id: info.id.0,
         receiver: info.receiver.to_string(),
-        about: info.about.clone(),
+        summary: info.summary.clone(),
         state: notification_state(info.state),
         created_at: rfc3339(info.created_at),
         at: rfc3339(info.at),
@@ -128,7 +128,7 @@ pub(crate) fn agent_state(state: AgentState) -> rest::AgentState {
     match state {
         AgentState::Connected => rest::AgentState::Connected,
         AgentState::Offline => rest::AgentState::Offline,
-        AgentState::Refused => rest::AgentState::Refused,
+        AgentState::Rejected => rest::AgentState::Rejected,
         AgentState::Stopped => rest::AgentState::Stopped,
     }
 }

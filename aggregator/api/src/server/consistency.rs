@@ -1,4 +1,4 @@
-//! Whether a request waits until this node has the latest state.
+//! Whether a request waits until this member has the latest state.
 
 use schemars::JsonSchema;
 use serde::Deserialize;
@@ -8,7 +8,7 @@ use crate::{Api, ApiError};
 #[derive(Debug, Clone, Copy, Default, Deserialize, JsonSchema)]
 pub(crate) struct Consistency {
     /// `linearizable` includes everything that was committed before the request. `stale` returns
-    /// the state of this node without contacting the leader.
+    /// the state of this member without contacting the leader.
     #[serde(default)]
     consistency: Wanted,
 }
@@ -23,7 +23,7 @@ enum Wanted {
 }
 
 impl Consistency {
-    /// Waits until the node can respond.
+    /// Waits until the member can respond.
     pub(crate) async fn wait(self, api: &Api) -> Result<(), ApiError> {
         match self.consistency {
             Wanted::Linearizable => Ok(api.operations.catch_up().await?),

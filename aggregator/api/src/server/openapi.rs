@@ -17,7 +17,7 @@ const PATH_PARAMETERS: [(&str, &str); 11] = [
     ("/agents/{name}", "Name in the certificate of the agent."),
     ("/alerts/{id}", "ID of the alert."),
     ("/incidents/{id}", "ID of the incident."),
-    ("/members/{node}", "ID of the member."),
+    ("/members/{member}", "ID of the member."),
     ("/receivers/{name}", "Name of the receiver."),
     ("/rule-bundles/{version}", "Version of the bundle."),
     ("/rules/{name}", "Name of the rule."),

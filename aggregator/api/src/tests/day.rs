@@ -54,11 +54,14 @@ fn generated_day(seed: u64, count: usize) -> (Scenario, Vec<DayAlert>) {
     (day, alerts)
 }
 
-/// Returns the first incident of each of the first three rows of the queue.
+/// Returns the first incident of each of the first three incident groups.
 async fn first_incidents(day: &Scenario) -> Vec<Value> {
     let queue = day.get("/queue", &[]).await;
-    let rows = &items(&queue["rows"])[..3];
-    rows.iter().map(|row| row["incidents"][0].clone()).collect()
+    let groups = &items(&queue["groups"])[..3];
+    groups
+        .iter()
+        .map(|group| group["incidents"][0].clone())
+        .collect()
 }
 
 /// The part of an attack that has one origin.
@@ -127,18 +130,18 @@ impl AttackOrigin {
 
 /// Generates a day of harmless alerts with four attacks among them.
 #[tokio::test]
-async fn critical_attacks_are_the_first_rows_and_each_origin_is_one_story_with_few_messages() {
+async fn critical_attacks_are_the_first_groups_and_each_origin_is_one_story_with_few_messages() {
     for seed in seeds() {
         let alerts_min = 20_000;
         let (day, alerts) = generated_day(seed, alerts_min);
         let queue = day.get("/queue", &[]).await;
-        let rows = items(&queue["rows"]);
+        let groups = items(&queue["groups"]);
         let mut reports = Vec::new();
-        for row in rows {
-            reports.push(day.details(&row["incidents"][0]).await);
+        for group in groups {
+            reports.push(day.details(&group["incidents"][0]).await);
         }
 
-        // Each origin of an attack has a row of its own, which is recognised by its entry point.
+        // Each origin of an attack has a group of its own, which is recognised by its entry point.
         let mut positions = Vec::new();
         let mut alerts_checked = 0;
         for origin in &ATTACK_ORIGINS {
@@ -146,8 +149,8 @@ async fn critical_attacks_are_the_first_rows_and_each_origin_is_one_story_with_f
             let position = reports
                 .iter()
                 .position(|it| text(&it["entry_point"]).starts_with(origin.entry_point))
-                .unwrap_or_else(|| panic!("{context}: there is no such row in {rows:#?}"));
-            assert_eq!(rows[position]["total"], 1, "{context}");
+                .unwrap_or_else(|| panic!("{context}: there is no such group in {groups:#?}"));
+            assert_eq!(groups[position]["total"], 1, "{context}");
 
             let outputs = origin.outputs(&alerts);
             check_story(&day, &reports[position], &outputs, &context).await;
@@ -163,14 +166,14 @@ async fn critical_attacks_are_the_first_rows_and_each_origin_is_one_story_with_f
         let of_attacks = alerts.iter().filter(|it| it.attack.is_some());
         assert_eq!(alerts_checked, of_attacks.count(), "seed {seed}");
 
-        // The origins with a critical alert are the first three rows. The others can be below
+        // The origins with a critical alert are the first three groups. The others can be below
         // harmless work that raises errors or critical alerts, but not below harmless warnings.
         assert!(
             positions[..3].iter().all(|position| *position < 3),
             "seed {seed}: {positions:?}"
         );
-        let first_harmless_warning = (0..rows.len())
-            .find(|it| rows[*it]["priority"] == "Warning" && !positions.contains(it))
+        let first_harmless_warning = (0..groups.len())
+            .find(|it| groups[*it]["priority"] == "Warning" && !positions.contains(it))
             .unwrap();
         assert!(
             positions.iter().all(|it| *it < first_harmless_warning),
@@ -178,14 +181,14 @@ async fn critical_attacks_are_the_first_rows_and_each_origin_is_one_story_with_f
         );
 
         // The queue counts all open incidents. The day also has a backup that cron has started on
-        // 24 hosts. Each run is an incident, but they must share a single row.
+        // 24 hosts. Each run is an incident, but they must share a single group.
         let open = day.get("/incidents", &[("status", "open")]).await;
         assert_eq!(queue["open"]["incidents"], open["total"], "seed {seed}");
-        let backups = rows
+        let backups = groups
             .iter()
-            .filter(|row| text(&row["name"]).ends_with("/usr/local/sbin/backup-etc"));
+            .filter(|group| text(&group["name"]).ends_with("/usr/local/sbin/backup-etc"));
         assert!(
-            matches!(&*Vec::from_iter(backups), [row] if row["total"] == 24),
+            matches!(&*Vec::from_iter(backups), [group] if group["total"] == 24),
             "seed {seed}"
         );
     }
@@ -369,11 +372,11 @@ async fn check_incidents(day: &Scenario, search: &[(&str, &str)], alerts: &[Valu
     // All incidents are open, so the queue has the same ones.
     let queue = day.get("/queue", search).await;
     assert_eq!(queue["open"]["incidents"], incidents.len(), "{context}");
-    for row in items(&queue["rows"]) {
-        let listed = items(&row["incidents"])
+    for group in items(&queue["groups"]) {
+        let listed = items(&group["incidents"])
             .iter()
             .map(|it| count(&in_scope, &it["id"]));
-        assert_eq!(row["alerts"], listed.sum::<usize>(), "{context}");
+        assert_eq!(group["alerts"], listed.sum::<usize>(), "{context}");
     }
 }
 
@@ -594,10 +597,10 @@ async fn user_with_a_scope_neither_sees_nor_changes_other_incidents() {
     assert_eq!(
         json!([
             visible,
-            queue["open"]["rows"],
-            queue["acknowledged"]["rows"]
+            queue["open"]["groups"],
+            queue["acknowledged"]["groups"]
         ]),
         json!([1, 0, 1])
     );
-    assert_eq!(queue["rows"][0]["name"], "shop/checkout");
+    assert_eq!(queue["groups"][0]["name"], "shop/checkout");
 }

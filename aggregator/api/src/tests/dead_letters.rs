@@ -74,7 +74,7 @@ async fn discard_removes_only_the_selection_and_is_audited() {
     post(&server, "discard", json!({"ids": [alert]})).await;
     assert!(listed_receivers(&server, "").await.is_empty());
 
-    let (_, audit) = server.get("/api/v1/audit?by=admin").await;
+    let (_, audit) = server.get("/api/v1/audit?author=admin").await;
     assert_eq!(audit["entries"][0]["action"], "discard dead letters");
     assert!(audit["entries"][0].to_string().contains(&alert), "{audit}");
     assert_eq!(server.get("/api/v1/notifications").await.1["total"], 0);

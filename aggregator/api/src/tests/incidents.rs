@@ -51,8 +51,8 @@ fn web_shell(seconds_ago: u64, host: &str) -> Alert {
     alert(seconds_ago, host, "Critical", "Web shell", &fields)
 }
 
-async fn rows(scenario: &Scenario) -> Vec<Value> {
-    items(&scenario.get("/queue", &[]).await["rows"]).to_vec()
+async fn groups(scenario: &Scenario) -> Vec<Value> {
+    items(&scenario.get("/queue", &[]).await["groups"]).to_vec()
 }
 
 #[tokio::test]
@@ -146,7 +146,7 @@ async fn single_critical_finding_comes_before_a_later_warning_with_many_findings
     scenario.send(&backups(60, &["db-1", "db-2"]));
 
     assert_eq!(
-        each(&rows(&scenario).await, "/name"),
+        each(&groups(&scenario).await, "/name"),
         json!([
             "web-1, service apache2",
             "2 hosts, scheduled job of root: tar czf /backup/etc.tgz /etc"
@@ -155,7 +155,7 @@ async fn single_critical_finding_comes_before_a_later_warning_with_many_findings
 }
 
 #[tokio::test]
-async fn rows_of_one_priority_are_sorted_by_tactics_then_by_time_and_acknowledged_ones_follow() {
+async fn groups_of_one_priority_are_sorted_by_tactics_then_by_time_and_acknowledged_ones_follow() {
     let mut scenario = Scenario::new();
     let read = |seconds_ago, address| {
         alert(
@@ -190,9 +190,9 @@ async fn rows_of_one_priority_are_sorted_by_tactics_then_by_time_and_acknowledge
         .decide(&shell, json!({"action": "acknowledge"}))
         .await;
 
-    let rows = rows(&scenario).await;
+    let groups = groups(&scenario).await;
     assert_eq!(
-        each(&rows, "/name"),
+        each(&groups, "/name"),
         json!([
             "db-1, login of alice from 192.0.2.1",
             "db-1, login of alice from 192.0.2.3",
@@ -201,24 +201,24 @@ async fn rows_of_one_priority_are_sorted_by_tactics_then_by_time_and_acknowledge
         ])
     );
     assert_eq!(
-        json!([rows[3]["status"], rows[3]["assignees"]]),
+        json!([groups[3]["status"], groups[3]["assignees"]]),
         json!(["acknowledged", ["admin"]])
     );
 }
 
 #[tokio::test]
-async fn backup_on_three_hosts_is_one_row_and_one_thread() {
+async fn backup_on_three_hosts_is_one_group_and_one_thread() {
     let mut scenario = Scenario::new();
     scenario.send(&backups(600, &["db-1", "db-2", "db-3"]));
     scenario.run_timers(NOW);
 
-    let rows = rows(&scenario).await;
+    let groups = groups(&scenario).await;
     assert_eq!(
-        json!([rows.len(), rows[0]["total"], rows[0]["findings"]]),
+        json!([groups.len(), groups[0]["total"], groups[0]["findings"]]),
         json!([1, 3, 9])
     );
     assert_eq!(
-        rows[0]["activity"],
+        groups[0]["activity"],
         "tar czf /backup/etc.tgz /etc → /etc/shadow"
     );
 
@@ -227,7 +227,7 @@ async fn backup_on_three_hosts_is_one_row_and_one_thread() {
 }
 
 #[tokio::test]
-async fn row_names_the_incident_that_has_a_rule_that_the_others_lack() {
+async fn group_names_the_incident_that_has_a_rule_that_the_others_lack() {
     let mut scenario = Scenario::new();
     scenario.send(&backups(60, &["db-1", "db-2"]));
     scenario.send(&[alert(
@@ -239,19 +239,22 @@ async fn row_names_the_incident_that_has_a_rule_that_the_others_lack() {
     )]);
     scenario.send(&backups(40, &["db-3"]));
 
-    let row = &rows(&scenario).await[0];
-    let incidents = items(&row["incidents"]);
-    assert_eq!(each(incidents, "/place"), json!(["db-2", "db-3", "db-1"]));
+    let group = &groups(&scenario).await[0];
+    let incidents = items(&group["incidents"]);
     assert_eq!(
-        each(incidents, "/further_rules"),
+        each(incidents, "/location"),
+        json!(["db-2", "db-3", "db-1"])
+    );
+    assert_eq!(
+        each(incidents, "/additional_rules"),
         json!([["Login key added"], [], []])
     );
-    assert_eq!(each(items(&row["rules"]), "/incidents"), json!([3, 1]));
+    assert_eq!(each(items(&group["rules"]), "/incidents"), json!([3, 1]));
 }
 
 /// The agent `lab-7` floods the cluster with alerts. In one half, each alert names another job, and
-/// so makes a row of its own in the queue. The other half claims to come from many hosts, and joins
-/// the row of the sender `web-1`. The last few thousand alerts exceed the share of their sender.
+/// so makes a group of its own in the queue. The other half claims to come from many hosts, and joins
+/// the group of the sender `web-1`. The last few thousand alerts exceed the share of their sender.
 #[tokio::test]
 async fn flood_of_one_sender_leaves_the_others_on_the_first_page() {
     const FLOOD: usize = 40_000;
@@ -293,19 +296,19 @@ async fn flood_of_one_sender_leaves_the_others_on_the_first_page() {
         queue["open"]
     );
 
-    let rows = items(&queue["rows"]);
-    assert_eq!(rows.len(), 50);
-    assert_eq!(rows[49]["name"], "db-1, login of alice from 192.0.2.1");
+    let groups = items(&queue["groups"]);
+    assert_eq!(groups.len(), 50);
+    assert_eq!(groups[49]["name"], "db-1, login of alice from 192.0.2.1");
     assert_eq!(
         each(items(&queue["omitted"]), "/sender/name"),
         json!(["lab-7"])
     );
 
-    let shared = rows
+    let shared = groups
         .iter()
-        .find(|row| row["rules"][0]["name"] == "Web shell")
+        .find(|group| group["rules"][0]["name"] == "Web shell")
         .unwrap();
-    assert!(items(&each(items(&shared["incidents"]), "/place")).contains(&json!("web-1")));
+    assert!(items(&each(items(&shared["incidents"]), "/location")).contains(&json!("web-1")));
 }
 
 #[tokio::test]
@@ -352,13 +355,13 @@ async fn verdict_time_and_note_are_on_the_page_in_the_export_and_in_the_audit_lo
 }
 
 #[tokio::test]
-async fn past_incidents_are_listed_by_status_verdict_assignee_row_and_time() {
+async fn past_incidents_are_listed_by_status_verdict_assignee_group_and_time() {
     let mut scenario = Scenario::new();
     scenario.send(&[web_shell(7_200, "web-1"), web_shell(60, "web-2")]);
     scenario.send(&backups(30, &["db-1"]));
 
     let attack = scenario.incident("hostname = web-1").await;
-    let row = text(&attack["row"]).to_owned();
+    let group = text(&attack["group"]).to_owned();
     scenario.resolve(&[attack], "true_positive").await;
     scenario
         .resolve(&[scenario.incident("hostname = db-1").await], "benign")
@@ -375,7 +378,7 @@ async fn past_incidents_are_listed_by_status_verdict_assignee_row_and_time() {
         (("status", "open,expired"), json!(["web-2"])),
         (("classification", "true_positive"), json!(["web-1"])),
         (("assignee", "zoe"), json!(["web-2"])),
-        (("row", &row), json!(["web-2", "web-1"])),
+        (("group", &group), json!(["web-2", "web-1"])),
         (("since", "1h"), json!(["db-1", "web-2"])),
         (("until", "1h"), json!(["web-1"])),
     ] {
@@ -388,7 +391,7 @@ async fn past_incidents_are_listed_by_status_verdict_assignee_row_and_time() {
 async fn decision_does_not_cover_findings_that_its_author_has_not_seen() {
     let mut scenario = Scenario::new();
     scenario.send(&backups(60, &["db-1", "db-2"]));
-    let seen = items(&rows(&scenario).await[0]["incidents"]).to_vec();
+    let seen = items(&groups(&scenario).await[0]["incidents"]).to_vec();
     scenario.send(&[alert(
         0,
         "db-2",

@@ -1,7 +1,7 @@
 //! Decisions that come from a notification: through its links, or from PagerDuty.
 
 use ring::hmac;
-use tiercel_alert::{Priority, RowKey};
+use tiercel_alert::{IncidentGroupKey, Priority};
 use tiercel_notify::{ActionLink, LinkAction};
 use tiercel_proto::AlertId;
 use tiercel_state::{NotificationId, UnixMillis};
@@ -111,14 +111,14 @@ async fn link_shows_its_incident_and_needs_a_confirmation_but_no_login() {
 }
 
 #[tokio::test]
-async fn link_of_a_row_acknowledges_only_what_its_page_has_shown() {
+async fn link_of_a_group_acknowledges_only_what_its_page_has_shown() {
     let mut scenario = Scenario::new();
     scenario.send(&backups(60, &["db-1", "db-2"]));
     scenario.send(&backups(30, &["after-message"]));
 
     let late = scenario.incident("hostname = after-message").await;
-    let action = LinkAction::AcknowledgeRow {
-        row: RowKey(u128::from_str_radix(text(&late["row"]), 16).unwrap()),
+    let action = LinkAction::AcknowledgeIncidentGroup {
+        incident_group: IncidentGroupKey(u128::from_str_radix(text(&late["group"]), 16).unwrap()),
         until: UnixMillis(NOW.0 - 60_000),
     };
     let url = link(&scenario, action);

@@ -644,7 +644,7 @@ async fn status_and_counters_show_the_cluster_and_its_sums() {
     // third member is a learner.
     let (_, status) = server.get("/api/v1/status").await;
     assert_eq!(
-        status["node"],
+        status["member"],
         json!({"id": 1, "name": "aggregator-1", "version": env!("CARGO_PKG_VERSION")})
     );
     assert_eq!(
@@ -1216,7 +1216,7 @@ async fn receivers_are_tested_and_retried() {
     // The receiver `audit` writes the test notification to its file.
     let (status, test) = post("audit/test").await;
     assert_eq!(
-        (status, &test["delivered"], &test["node"]),
+        (status, &test["delivered"], &test["member"]),
         (StatusCode::OK, &json!(true), &json!("aggregator-1"))
     );
     let path = server.folder.path().join("alerts.jsonl");
@@ -1240,7 +1240,7 @@ async fn receivers_are_tested_and_retried() {
     assert_eq!(retry().await.1, json!({"resent": 0, "retried": 1}));
 
     // The audit log has the retry and both tests, newest first, under the name of their author.
-    let (_, audit) = server.get("/api/v1/audit?by=admin&since=1h").await;
+    let (_, audit) = server.get("/api/v1/audit?author=admin&since=1h").await;
     let actions = audit["entries"]
         .as_array()
         .unwrap()
@@ -1251,7 +1251,7 @@ async fn receivers_are_tested_and_retried() {
         ["retry notifications", "test receiver", "test receiver"]
     );
     assert_eq!(
-        server.get("/api/v1/audit?by=ada").await.1["entries"],
+        server.get("/api/v1/audit?author=ada").await.1["entries"],
         json!([])
     );
 }
@@ -1410,7 +1410,7 @@ async fn agents_that_want_attention_come_first() {
     assert_eq!((names, &list["total"]), (vec!["d", "c", "a"], &json!(4)));
     assert_eq!(
         list["counts"],
-        json!({"offline": 1, "refused": 0, "stopped": 0, "connected": 3})
+        json!({"offline": 1, "rejected": 0, "stopped": 0, "connected": 3})
     );
     assert_eq!(
         (

@@ -122,7 +122,7 @@ async fn nightly_backup_takes_one_decision_and_the_same_command_in_a_login_still
     let pages = scenario.pages();
     scenario.send(&backups(0, &hosts));
     assert_eq!(scenario.pages(), pages);
-    assert_eq!(scenario.get("/queue", &[]).await["rows"], json!([]));
+    assert_eq!(scenario.get("/queue", &[]).await["groups"], json!([]));
 
     let origin = json!({"origin.kind": "login", "origin.user": "root", "origin.address": "192.0.2.7", "origin.name": null});
     scenario.send(&[alert(
@@ -135,7 +135,7 @@ async fn nightly_backup_takes_one_decision_and_the_same_command_in_a_login_still
     assert_eq!(scenario.pages(), pages + 1);
     let queue = scenario.get("/queue", &[]).await;
     assert_eq!(
-        each(items(&queue["rows"]), "/name"),
+        each(items(&queue["groups"]), "/name"),
         json!(["db-1, login of root from 192.0.2.7"])
     );
 }
@@ -158,7 +158,7 @@ async fn silence_reaches_other_hosts_only_on_request() {
 }
 
 #[tokio::test]
-async fn rule_of_one_host_is_not_silenced_on_the_others_of_its_row() {
+async fn rule_of_one_host_is_not_silenced_on_the_others_of_its_group() {
     let mut scenario = Scenario::new();
     let upload = |host| alert(50, host, "Warning", "Upload", &backup("/backup/etc.tgz"));
     scenario.send(&backups(60, &["db-1", "db-2"]));
@@ -450,7 +450,7 @@ async fn one_decision_each_quiets_the_recorded_backup_administration_and_deploym
     }
 
     assert_eq!(scenario.pages(), pages);
-    assert_eq!(scenario.get("/queue", &[]).await["rows"], json!([]));
+    assert_eq!(scenario.get("/queue", &[]).await["groups"], json!([]));
 }
 
 #[tokio::test]
@@ -464,7 +464,7 @@ async fn recorded_intrusions_still_page() {
             scenario.send(&recorded(name, changes));
 
             let queue = scenario.get("/queue", &[]).await;
-            assert_eq!(queue["open"]["rows"], 1, "{name} {changes:?}");
+            assert_eq!(queue["open"]["groups"], 1, "{name} {changes:?}");
             assert!(scenario.pages() > pages, "{name} {changes:?}");
             let silenced = scenario
                 .list_alerts(&[("condition", "outcome = silenced")])
@@ -483,7 +483,7 @@ async fn administration_leaves_out_strong_evidence_in_the_resolved_incident() {
     let mut scenario = Scenario::new();
     scenario.send(&recorded("web-shell", &[]));
     let incidents = [scenario.incident("origin.kind = login").await];
-    let download = "Downloaded file run";
+    let download = "Downloaded file executed";
 
     let routine = propose(&scenario, &incidents, json!({})).await;
     assert!(!items(&routine["rules"]).contains(&json!(download)));
@@ -529,10 +529,10 @@ async fn timeline_includes_the_silenced_alerts_of_its_own_origin() {
     assert_eq!(
         Value::from_iter(timeline.map(|it| json!([it["alert"]["rule"], it["silenced"]]))),
         json!([
-            ["SSH login key added", true],
+            ["SSH authorized keys changed", true],
             ["Sudo policy changed", true],
             ["Sensitive file read by unexpected program", true],
-            ["Loader preload file changed", false],
+            ["Dynamic loader preload file changed", false],
             ["Login or audit log cleared", false],
         ])
     );

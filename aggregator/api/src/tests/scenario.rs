@@ -8,7 +8,7 @@ use tiercel_state::{
 
 use super::*;
 
-/// The receiver of all alerts. It gets one thread of messages for each row of the queue.
+/// The receiver of all alerts. It gets one thread of messages for each incident group.
 pub(super) const PAGER: &str = "pagerduty";
 
 /// The key with which the cluster signs links.

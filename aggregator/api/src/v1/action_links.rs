@@ -254,8 +254,11 @@ impl Target {
                 .filter_map(|id| incidents::get(api, *id))
                 .filter(|incident| !incident.status.is_closed())
                 .collect(),
-            LinkAction::AcknowledgeRow { row, until } => incidents::select(api, |incident| {
-                incident.row == *row
+            LinkAction::AcknowledgeIncidentGroup {
+                incident_group,
+                until,
+            } => incidents::select(api, |incident| {
+                incident.incident_group == *incident_group
                     && incident.status == IncidentStatus::Open
                     && incident.first_at <= *until
             }),

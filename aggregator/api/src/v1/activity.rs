@@ -76,7 +76,7 @@ struct Search<'a> {
     /// origins, the user learns only of the hosts that have a match in that scope.
     knows_hosts: bool,
     /// How far back each listed host was searched.
-    back_to: Vec<UnixMillis>,
+    searched_since: Vec<UnixMillis>,
     result: rest::ActivitySearch,
 }
 
@@ -89,7 +89,7 @@ impl<'a> Search<'a> {
             now: api.view.now(),
             knows_hosts,
             scope,
-            back_to: Vec::new(),
+            searched_since: Vec::new(),
             result: rest::ActivitySearch {
                 // A user who may not know which hosts exist must not learn whether all of them were
                 // searched either. For that user the result is never complete.
@@ -139,29 +139,34 @@ impl<'a> Search<'a> {
         let has_more = found.has_more_origins || matches.len() > kept;
         matches.truncate(kept);
 
-        self.result.complete &= !has_more && !found.is_cut_short;
+        self.result.complete &= !has_more && !found.truncated;
         if matches.is_empty() && !self.knows_hosts {
             return;
         }
 
-        let limits = [
-            (found.is_cut_short, "its search has run out of time"),
+        let warnings = [
+            (found.truncated, "its search has run out of time"),
             (found.has_gaps, "its journal has gaps"),
-            (found.lacks_hashes, "some of its programs were not hashed"),
+            (
+                found.has_unhashed_files,
+                "some of its programs were not hashed",
+            ),
             (
                 has_more && self.knows_hosts,
                 "it has more matches than are listed",
             ),
         ];
-        let limits = limits.into_iter().filter(|(applies, _)| *applies);
-        let back_to = self.now.min(UnixMillis(found.back_to_unix_micros / 1_000));
+        let warnings = warnings.into_iter().filter(|(applies, _)| *applies);
+        let searched_since = self
+            .now
+            .min(UnixMillis(found.searched_since_unix_micros / 1_000));
 
-        self.back_to.push(back_to);
+        self.searched_since.push(searched_since);
         self.result.matches.append(&mut matches);
         self.result.searched.push(rest::SearchedHost {
             hostname: agent,
-            back_to: tiercel_state::rfc3339(back_to),
-            limits: limits.map(|(_, limit)| limit.to_owned()).collect(),
+            searched_since: tiercel_state::rfc3339(searched_since),
+            warnings: warnings.map(|(_, warning)| warning.to_owned()).collect(),
         });
     }
 
@@ -226,7 +231,11 @@ impl<'a> Search<'a> {
             "{found}; {searched} of {} searched",
             searched + result.missing.len()
         );
-        if let Some((&oldest, &youngest)) = self.back_to.iter().min().zip(self.back_to.iter().max())
+        if let Some((&oldest, &youngest)) = self
+            .searched_since
+            .iter()
+            .min()
+            .zip(self.searched_since.iter().max())
         {
             summary += &format!(", back to {}", self.date(youngest));
             if youngest.since_ms(oldest) > DAY_MS {

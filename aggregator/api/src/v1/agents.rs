@@ -22,7 +22,7 @@ use crate::{Api, ApiError};
 #[serde(deny_unknown_fields)]
 pub(crate) struct Selection {
     /// Only agents in this state.
-    #[schemars(extend("enum" = ["connected", "offline", "refused", "stopped"]))]
+    #[schemars(extend("enum" = ["connected", "offline", "rejected", "stopped"]))]
     state: Option<String>,
     /// Only agents whose name contains this text, ignoring case.
     q: Option<String>,
@@ -215,7 +215,7 @@ fn describe(
         // Version 0 stands for the rules in the agent's own configuration.
         rule_bundle: Some(cluster.rule_bundles().report_of(name).active)
             .filter(|version| *version > 0),
-        programs_sha256: report.programs_sha256.to_string(),
+        bpf_programs_sha256: report.bpf_programs_sha256.to_string(),
         missing_hooks: report.missing.iter().map(ToString::to_string).collect(),
         not_monitored: report
             .not_monitored
@@ -268,7 +268,7 @@ impl<'a> Majority<'a> {
             );
             majority
                 .programs
-                .count(build(agent), &agent.report.programs_sha256);
+                .count(build(agent), &agent.report.bpf_programs_sha256);
         }
         majority
     }
@@ -287,7 +287,7 @@ impl<'a> Majority<'a> {
             .then_some("rules");
         let programs = self
             .programs
-            .is_odd(&build(agent), &&report.programs_sha256)
+            .is_odd(&build(agent), &&report.bpf_programs_sha256)
             .then_some("programs");
         rules.into_iter().chain(programs).collect()
     }

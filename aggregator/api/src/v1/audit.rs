@@ -19,7 +19,7 @@ use crate::{Api, ApiError};
 pub(crate) struct ListQuery {
     /// Only changes by this author, also with tokens.
     #[serde(default)]
-    by: String,
+    author: String,
     /// Only changes since this time, or of this age.
     #[serde(default)]
     since: String,
@@ -39,8 +39,8 @@ pub(crate) async fn list(
         .transpose()?
         .unwrap_or_default();
     let is_wanted = |entry: &AuditEntry| {
-        let is_author = [&*entry.author.name, entry.author.person()].contains(&&*filter.by);
-        entry.at >= since && (filter.by.is_empty() || is_author)
+        let is_author = [&*entry.author.name, entry.author.person()].contains(&&*filter.author);
+        entry.at >= since && (filter.author.is_empty() || is_author)
     };
 
     let mut log = rest::AuditLog::default();

@@ -6,7 +6,7 @@ use axum::body::Bytes;
 use axum::extract::State;
 use tiercel_raft::{JoinToken, NodeId, Operation, OperationError};
 use tiercel_rest::{
-    Addresses, ConfirmedTime, Force, MemberKeys, MemberKeysRequest, NewMember, NodeHealth,
+    Addresses, ConfirmedTime, Force, MemberHealth, MemberKeys, MemberKeysRequest, NewMember,
     Replacement, Response, Snapshot, TimeConfirmation, TransferTarget,
 };
 use tiercel_state::{Author, AuthorKind, Change, UserAction, rfc3339};
@@ -275,21 +275,21 @@ pub(crate) async fn doctor(
     State(api): State<Arc<Api>>,
 ) -> Result<Json<tiercel_rest::HealthReport>, ApiError> {
     let report = api.operations.check_health().await;
-    let nodes = report.nodes.iter().map(|(node, peer_status)| {
+    let members = report.nodes.iter().map(|(node, peer_status)| {
         // These values are known even if the member did not respond.
-        let node = NodeHealth {
+        let node = MemberHealth {
             id: *node,
             voter: report.voters.contains(node),
             reachable: peer_status.response.is_ok(),
             round_trip_us: u64::try_from(peer_status.round_trip.as_micros()).unwrap_or(u64::MAX),
             clock_skew_ms: peer_status.clock_skew_ms,
-            ..NodeHealth::default()
+            ..MemberHealth::default()
         };
         match &peer_status.response {
-            Ok(peer_info) => NodeHealth {
+            Ok(peer_info) => MemberHealth {
                 name: Some(peer_info.name.clone()),
                 version: Some(peer_info.version.clone()),
-                certificate_ends_at: Some(rfc3339(peer_info.certificate_ends_at)),
+                certificate_expires_at: Some(rfc3339(peer_info.certificate_ends_at)),
                 applied_index: peer_info.applied_index,
                 log_write_p50_us: Some(peer_info.fsync.p50_us),
                 log_write_p99_us: Some(peer_info.fsync.p99_us),
@@ -307,7 +307,7 @@ pub(crate) async fn doctor(
                 agents: peer_info.agents,
                 ..node
             },
-            Err(error) => NodeHealth {
+            Err(error) => MemberHealth {
                 error: Some(error.to_string()),
                 ..node
             },
@@ -323,10 +323,10 @@ pub(crate) async fn doctor(
     }
 
     Ok(Json(tiercel_rest::HealthReport {
-        asked: report.by,
-        nodes: nodes.collect(),
+        reported_by: report.by,
+        members: members.collect(),
         voters: report.voters.len(),
-        majority: report.majority,
+        quorum: report.majority,
         warnings,
     }))
 }
@@ -340,7 +340,7 @@ async fn operate(
     let outcome = api.operations.operate(author, operation).await?;
     Ok(Json(Response {
         message: outcome.message,
-        node: outcome.node,
+        member: outcome.node,
         token: outcome.token.map(|token| token.to_string()),
     }))
 }

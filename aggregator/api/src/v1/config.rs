@@ -34,7 +34,7 @@ pub(crate) async fn show(
 ) -> Result<Json<rest::Config>, ApiError> {
     api.operations.catch_up().await?;
 
-    let version_in_use = api.config.status().version;
+    let active_version = api.config.status().version;
     let mut found = None;
     api.view.read(&mut |state| {
         let mut versions = state.config().iter();
@@ -45,7 +45,7 @@ pub(crate) async fn show(
                 version: version.number,
                 text: version.text.as_ref()?.to_string(),
                 from_files: state.config().is_from_files(),
-                version_in_use,
+                active_version,
             })
         });
     });
@@ -66,7 +66,7 @@ pub(crate) async fn apply(
         text,
         file,
         dry_run,
-        based_on,
+        base_version,
     } = body;
 
     // The current text comes from the replicated state: this node may still use an earlier version.
@@ -108,7 +108,7 @@ pub(crate) async fn apply(
             changes,
             // The version comes from a user, not from a member's file.
             file_of: None,
-            based_on,
+            base_version,
         };
         apply_user_action(&api, &sender, UserAction::ApplyConfig(new)).await?;
     }

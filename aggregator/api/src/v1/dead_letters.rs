@@ -100,13 +100,13 @@ pub(crate) async fn resend(
     State(api): State<Arc<Api>>,
     principal: Principal,
     Json(selection): Json<DeadLetterSelection>,
-) -> Result<Json<rest::Resent>, ApiError> {
+) -> Result<Json<rest::ResendResult>, ApiError> {
     api.operations.catch_up().await?;
     let mut selected = select(&api, &selection)?;
     add_named_alerts(&api, &selection, &mut selected);
     require_ids(&selection, &selected)?;
 
-    let mut response = rest::Resent::default();
+    let mut response = rest::ResendResult::default();
     if selection.ids.is_empty() && selection.reason.is_none() {
         response.retried = retry_pending(&api, &principal, selection.receiver.as_deref()).await?;
     }
@@ -154,7 +154,7 @@ pub(crate) async fn discard(
     State(api): State<Arc<Api>>,
     principal: Principal,
     Json(selection): Json<DeadLetterSelection>,
-) -> Result<Json<rest::Discarded>, ApiError> {
+) -> Result<Json<rest::DiscardResult>, ApiError> {
     api.operations.catch_up().await?;
     let selected = select(&api, &selection)?;
     require_ids(&selection, &selected)?;
@@ -168,7 +168,7 @@ pub(crate) async fn discard(
         };
         apply_user_action(&api, &principal, action).await?;
     }
-    Ok(Json(rest::Discarded { discarded }))
+    Ok(Json(rest::DiscardResult { discarded }))
 }
 
 fn describe(selected: &Selected) -> impl Iterator<Item = rest::DeadLetter> {

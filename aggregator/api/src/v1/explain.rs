@@ -177,10 +177,10 @@ fn explain(api: &Api, text: &str, sender: Sender) -> Result<Json<rest::RouteTest
         None
     };
 
-    // `routes` gets the routes that select the alert, and `other_routes` all others with the
+    // `routes` gets the routes that select the alert, and `skipped_routes` all others with the
     // reason.
     let mut routes = Vec::new();
-    let mut other_routes = Vec::new();
+    let mut skipped_routes = Vec::new();
     for (path, receiver, result) in api.config.get().router.root.explain(&alert, now) {
         let reason = match result {
             RouteResult::Selected(target) => {
@@ -192,7 +192,7 @@ fn explain(api: &Api, text: &str, sender: Sender) -> Result<Json<rest::RouteTest
             RouteResult::NotMatched(condition) => format!("`{condition}` does not match"),
             RouteResult::NotReached => "an earlier route matches and has no `continue`".to_owned(),
         };
-        other_routes.push(rest::OtherRoute {
+        skipped_routes.push(rest::SkippedRoute {
             receiver: receiver.to_string(),
             path,
             reason,
@@ -205,7 +205,7 @@ fn explain(api: &Api, text: &str, sender: Sender) -> Result<Json<rest::RouteTest
         resource: stored.resource.to_string(),
         outcome: to_rest::outcome(&explanation.outcome),
         routes,
-        other_routes,
+        skipped_routes,
         silences: explanation
             .silences
             .iter()

@@ -165,7 +165,7 @@ fn logged(
     AlertNotification {
         id: id.0,
         receiver: notification.receiver.to_string(),
-        about: notification.about.to_string(),
+        summary: notification.summary.to_string(),
         state,
         created_at: rfc3339(notification.created_at),
         attempts: notification.attempts.iter().map(attempt).collect(),

@@ -8,7 +8,7 @@ use axum::extract::State;
 use rustc_hash::FxHashMap;
 use schemars::JsonSchema;
 use serde::Deserialize;
-use tiercel_alert::{Alert, OriginKind, Priority, RowKey, Tactics};
+use tiercel_alert::{Alert, IncidentGroupKey, OriginKind, Priority, Tactics};
 use tiercel_history::Filter;
 use tiercel_proto::AlertId;
 use tiercel_proto::error::Chain;
@@ -26,42 +26,42 @@ use crate::server::extract::{Json, UrlQuery};
 use crate::server::query;
 use crate::{Api, ApiError};
 
-/// The default number of rows of each status. A user decides about these before reading more.
-const ROWS_DEFAULT: usize = 50;
-/// Limit for the incidents that all rows together list. It is enough for the same activity on 500
-/// nodes beside 100 other rows, and keeps the response small after a flood.
+/// The default number of groups of each status. A user decides about these before reading more.
+const GROUPS_DEFAULT: usize = 50;
+/// Limit for the incidents that all groups together list. It is enough for the same activity on 500
+/// nodes beside 100 other groups, and keeps the response small after a flood.
 const INCIDENTS_MAX: usize = 600;
-/// Each row may list this many incidents, even if the rows together then exceed their limit.
-const ROW_INCIDENTS_MIN: usize = 5;
+/// Each group may list this many incidents, even if the groups together then exceed their limit.
+const GROUP_INCIDENTS_MIN: usize = 5;
 
-/// Limits for what a row names. The page of an incident has the rest.
+/// Limits for what a group names. The page of an incident has the rest.
 const RULES_MAX: usize = 12;
-const FURTHER_RULES_MAX: usize = 3;
+const ADDITIONAL_RULES_MAX: usize = 3;
 const ASSIGNEES_MAX: usize = 5;
 /// Limit for the texts that senders choose. A row has no room for longer ones.
 const TEXT_BYTES_MAX: usize = 160;
 
-/// Limit for the senders whose omitted rows are counted in the response.
+/// Limit for the senders whose omitted groups are counted in the response.
 const OMITTED_SENDERS_MAX: usize = 5;
 
 /// Parameters in addition to those of a search.
 #[derive(Debug, Deserialize, JsonSchema)]
 pub(crate) struct QueueQuery {
-    /// Maximum number of open rows, and of acknowledged rows. Default: 50.
+    /// Maximum number of open groups, and of acknowledged groups. Default: 50.
     #[schemars(with = "Option<u32>", range(min = 1, max = 1000))]
     limit: Option<String>,
 }
 
-/// Incidents with the same row key and status. A row is never empty.
-struct Row<'a> {
+/// Incidents with the same group key and status. A group is never empty.
+struct Group<'a> {
     incidents: Vec<&'a Incident>,
     priority: Priority,
     tactics: Tactics,
     last_at: UnixMillis,
 }
 
-/// One rule in all incidents of a row.
-struct RowRule<'a> {
+/// One rule in all incidents of a group.
+struct GroupRule<'a> {
     name: &'a str,
     priority: Priority,
     incidents: usize,
@@ -83,30 +83,30 @@ pub(crate) async fn show(
         api.view.now(),
         principal.scope()?,
     )?;
-    let rows_max = query::parse_limit_or(parameters.limit.as_deref(), ROWS_DEFAULT)?;
+    let groups_max = query::parse_limit_or(parameters.limit.as_deref(), GROUPS_DEFAULT)?;
 
     let is_waiting =
         |incident: &Incident| incident.needs_decision() && !incident.status.is_closed();
     let found = incidents::find(&api, &principal, &query, is_waiting).await?;
 
     let visible = principal.filter()?;
-    let queue = spawn_blocking(move || describe_queue(&api, &found, rows_max, &visible));
+    let queue = spawn_blocking(move || describe_queue(&api, &found, groups_max, &visible));
     Ok(Json(queue.await.map_err(|_| STOPPING)?))
 }
 
-/// Arranges the incidents in rows, and reads an example for each row from the alerts that match
+/// Arranges the incidents in groups, and reads an example for each group from the alerts that match
 /// `visible`. This function blocks.
-fn describe_queue(api: &Api, found: &Found, rows_max: usize, visible: &Filter) -> rest::Queue {
-    let open = rows(&found.incidents, IncidentStatus::Open);
-    let acknowledged = rows(&found.incidents, IncidentStatus::Acknowledged);
+fn describe_queue(api: &Api, found: &Found, groups_max: usize, visible: &Filter) -> rest::Queue {
+    let open = groups(&found.incidents, IncidentStatus::Open);
+    let acknowledged = groups(&found.incidents, IncidentStatus::Acknowledged);
     let open_counts = count(&open);
     let acknowledged_counts = count(&acknowledged);
 
     let mut shown = Vec::new();
     let mut omitted = Vec::new();
-    for rows in [&open, &acknowledged] {
-        let shortened = shorten(rows.iter().collect(), rows_max, |row: &&Row<'_>| {
-            row.contributors()
+    for groups in [&open, &acknowledged] {
+        let shortened = shorten(groups.iter().collect(), groups_max, |group: &&Group<'_>| {
+            group.contributors()
         });
         shown.extend(shortened.kept);
         omitted.extend(shortened.omitted);
@@ -114,15 +114,18 @@ fn describe_queue(api: &Api, found: &Found, rows_max: usize, visible: &Filter) -
 
     let activities = read_activities(api, &shown, visible);
     let undelivered = incidents::undelivered(api);
-    let incidents_max = incidents_per_row(&shown);
-    let rows = shown.iter().map(|row| rest::QueueRow {
-        activity: activities.get(&row.example()).cloned().unwrap_or_default(),
-        undelivered: row.undelivered(&undelivered),
-        ..row.describe(incidents_max)
+    let incidents_max = incidents_per_group(&shown);
+    let groups = shown.iter().map(|group| rest::IncidentGroup {
+        activity: activities
+            .get(&group.example())
+            .cloned()
+            .unwrap_or_default(),
+        undelivered: group.undelivered(&undelivered),
+        ..group.describe(incidents_max)
     });
 
     rest::Queue {
-        rows: rows.collect(),
+        groups: groups.collect(),
         open: open_counts,
         acknowledged: acknowledged_counts,
         omitted: count_by_sender(&omitted),
@@ -130,67 +133,72 @@ fn describe_queue(api: &Api, found: &Found, rows_max: usize, visible: &Filter) -
     }
 }
 
-/// Returns the rows of the incidents with this status, the most urgent first.
-fn rows(incidents: &[Arc<Incident>], status: IncidentStatus) -> Vec<Row<'_>> {
-    let mut by_key: FxHashMap<RowKey, Vec<&Incident>> = FxHashMap::default();
+/// Returns the groups of the incidents with this status, the most urgent first.
+fn groups(incidents: &[Arc<Incident>], status: IncidentStatus) -> Vec<Group<'_>> {
+    let mut by_key: FxHashMap<IncidentGroupKey, Vec<&Incident>> = FxHashMap::default();
     for incident in incidents
         .iter()
         .filter(|incident| incident.status == status)
     {
-        by_key.entry(incident.row).or_default().push(incident);
+        by_key
+            .entry(incident.incident_group)
+            .or_default()
+            .push(incident);
     }
 
-    let mut rows: Vec<Row<'_>> = by_key.into_values().map(Row::new).collect();
-    rows.sort_by_cached_key(|row| {
-        let urgency = Urgency::new(row.priority, row.tactics, row.last_at);
-        (urgency, row.first().id)
+    let mut groups: Vec<Group<'_>> = by_key.into_values().map(Group::new).collect();
+    groups.sort_by_cached_key(|group| {
+        let urgency = Urgency::new(group.priority, group.tactics, group.last_at);
+        (urgency, group.first().id)
     });
-    rows
+    groups
 }
 
-fn count(rows: &[Row<'_>]) -> rest::QueueCounts {
+fn count(groups: &[Group<'_>]) -> rest::QueueCounts {
     rest::QueueCounts {
-        rows: rows.len(),
-        incidents: rows.iter().map(|row| row.incidents.len()).sum(),
+        groups: groups.len(),
+        incidents: groups.iter().map(|group| group.incidents.len()).sum(),
     }
 }
 
-/// Returns the senders with the most of these rows. A row counts for the sender of its first
+/// Returns the senders with the most of these groups. A group counts for the sender of its first
 /// incident.
-fn count_by_sender(rows: &[&Row<'_>]) -> Vec<rest::OmittedRows> {
+fn count_by_sender(groups: &[&Group<'_>]) -> Vec<rest::OmittedGroups> {
     let mut counts: BTreeMap<&Sender, usize> = BTreeMap::new();
-    for row in rows {
-        *counts.entry(&row.first().sender).or_default() += 1;
+    for group in groups {
+        *counts.entry(&group.first().sender).or_default() += 1;
     }
 
     let mut counts = Vec::from_iter(counts);
-    counts.sort_by_key(|(_, rows)| Reverse(*rows));
+    counts.sort_by_key(|(_, groups)| Reverse(*groups));
     counts
         .into_iter()
         .take(OMITTED_SENDERS_MAX)
-        .map(|(sender, rows)| rest::OmittedRows {
+        .map(|(sender, groups)| rest::OmittedGroups {
             sender: alerts::sender(sender),
-            rows,
+            groups,
         })
         .collect()
 }
 
-/// Returns how many incidents each row may list. What small rows do not need goes to large ones.
-fn incidents_per_row(rows: &[&Row<'_>]) -> usize {
-    let listed = |per_row: usize| -> usize {
-        let lengths = rows.iter().map(|row| row.incidents.len().min(per_row));
+/// Returns how many incidents each group may list. What small groups do not need goes to large ones.
+fn incidents_per_group(groups: &[&Group<'_>]) -> usize {
+    let listed = |per_group: usize| -> usize {
+        let lengths = groups
+            .iter()
+            .map(|group| group.incidents.len().min(per_group));
         lengths.sum()
     };
-    (ROW_INCIDENTS_MIN..=INCIDENTS_MAX)
-        .take_while(|per_row| listed(*per_row) <= INCIDENTS_MAX)
+    (GROUP_INCIDENTS_MIN..=INCIDENTS_MAX)
+        .take_while(|per_group| listed(*per_group) <= INCIDENTS_MAX)
         .last()
-        .unwrap_or(ROW_INCIDENTS_MIN)
+        .unwrap_or(GROUP_INCIDENTS_MIN)
 }
 
-/// Returns a short description of the action in each row's example alert, by the ID of that alert.
+/// Returns a short description of the action in each group's example alert, by the ID of that alert.
 /// The queue must work without the history, so an error is only logged. This function blocks.
-fn read_activities(api: &Api, rows: &[&Row<'_>], visible: &Filter) -> HashMap<AlertId, String> {
-    let ids: Vec<AlertId> = rows.iter().map(|row| row.example()).collect();
+fn read_activities(api: &Api, groups: &[&Group<'_>], visible: &Filter) -> HashMap<AlertId, String> {
+    let ids: Vec<AlertId> = groups.iter().map(|group| group.example()).collect();
     let mut examples = Vec::new();
     if let Err(error) = api.find_alerts(&ids, visible, &mut examples) {
         tracing::warn!(error = %Chain(&error), "failed to read the examples of the queue");
@@ -205,9 +213,9 @@ fn read_activities(api: &Api, rows: &[&Row<'_>], visible: &Filter) -> HashMap<Al
         .collect()
 }
 
-impl<'a> Row<'a> {
+impl<'a> Group<'a> {
     fn new(mut incidents: Vec<&'a Incident>) -> Self {
-        // An incident with more rules than the others of its row may be an attack among routine
+        // An incident with more rules than the others of its group may be an attack among routine
         // activity, so it comes first.
         incidents.sort_by_key(|incident| {
             let rules = Reverse(incident.rules.len());
@@ -244,7 +252,7 @@ impl<'a> Row<'a> {
             .flat_map(|incident| &incident.contributors)
     }
 
-    /// Returns the alert that stands for the row: the first one of the first rule that needs a
+    /// Returns the alert that stands for the group: the first one of the first rule that needs a
     /// decision.
     fn example(&self) -> AlertId {
         let incident = self.first();
@@ -265,8 +273,8 @@ impl<'a> Row<'a> {
         receivers.into_iter().cloned().collect()
     }
 
-    /// Converts the row for the response, without its activity and its undelivered notifications.
-    fn describe(&self, incidents_max: usize) -> rest::QueueRow {
+    /// Converts the group for the response, without its activity and its undelivered notifications.
+    fn describe(&self, incidents_max: usize) -> rest::IncidentGroup {
         let all = || self.incidents.iter().copied();
         let assignees: BTreeSet<&str> = all()
             .filter_map(|incident| incident.assignee.as_deref())
@@ -286,8 +294,8 @@ impl<'a> Row<'a> {
             .into_iter()
             .map(|incident| self.describe_incident(incident, &incidents_by_rule));
 
-        rest::QueueRow {
-            key: incidents::format_row(self.first().row),
+        rest::IncidentGroup {
+            key: incidents::format_group(self.first().incident_group),
             status: to_rest::incident_status(self.first().status),
             name: self.name(),
             priority: to_rest::priority(self.priority),
@@ -310,15 +318,15 @@ impl<'a> Row<'a> {
         }
     }
 
-    /// Returns the origin of the row, with the number of its places if there are several.
+    /// Returns the origin of the group, with the number of its locations if there are several.
     fn name(&self) -> String {
         let origin = &self.first().origin;
-        let places: BTreeSet<&str> = self
+        let locations: BTreeSet<&str> = self
             .incidents
             .iter()
-            .map(|incident| place(incident))
+            .map(|incident| location(incident))
             .collect();
-        let count = places.len();
+        let count = locations.len();
         let description = origin.describe();
 
         if count == 1 {
@@ -334,13 +342,13 @@ impl<'a> Row<'a> {
 
     /// Returns the rules of the first incident in their order, followed by those that only other
     /// incidents have.
-    fn rules(&self) -> Vec<RowRule<'a>> {
+    fn rules(&self) -> Vec<GroupRule<'a>> {
         let mut rules = Vec::new();
         let mut indexes: FxHashMap<&str, usize> = FxHashMap::default();
         for rule in self.incidents.iter().flat_map(|incident| &incident.rules) {
             let index = *indexes.entry(&rule.name).or_insert(rules.len());
             if index == rules.len() {
-                rules.push(RowRule {
+                rules.push(GroupRule {
                     name: &rule.name,
                     priority: rule.priority,
                     incidents: 0,
@@ -359,23 +367,23 @@ impl<'a> Row<'a> {
         incident: &Incident,
         incidents_by_rule: &FxHashMap<&str, usize>,
     ) -> rest::QueueIncident {
-        let mut further_rules: Vec<&str> = incident
+        let mut additional_rules: Vec<&str> = incident
             .rules
             .iter()
             .map(|rule| &*rule.name)
             .filter(|name| incidents_by_rule[name] < self.incidents.len())
             .collect();
-        further_rules.sort_by_key(|name| incidents_by_rule[name]);
+        additional_rules.sort_by_key(|name| incidents_by_rule[name]);
 
         rest::QueueIncident {
             id: incident.id.to_string(),
             revision: incident.revision,
-            place: short(place(incident)),
+            location: short(location(incident)),
             priority: to_rest::priority(incident.priority),
             last_seen: rfc3339(incident.last_at),
-            further_rules: further_rules
+            additional_rules: additional_rules
                 .into_iter()
-                .take(FURTHER_RULES_MAX)
+                .take(ADDITIONAL_RULES_MAX)
                 .map(short)
                 .collect(),
         }
@@ -383,7 +391,7 @@ impl<'a> Row<'a> {
 }
 
 /// Returns the [`RULES_MAX`] most severe rules, and keeps their order.
-fn describe_most_severe(rules: &[RowRule<'_>]) -> Vec<rest::QueueRule> {
+fn describe_most_severe(rules: &[GroupRule<'_>]) -> Vec<rest::QueueRule> {
     let mut indexes: Vec<usize> = (0..rules.len()).collect();
     indexes.sort_by_key(|index| rules[*index].priority);
     indexes.truncate(RULES_MAX);
@@ -400,8 +408,8 @@ fn describe_most_severe(rules: &[RowRule<'_>]) -> Vec<rest::QueueRule> {
         .collect()
 }
 
-/// Returns what tells an incident apart from the others of its row.
-fn place(incident: &Incident) -> &str {
+/// Returns what tells an incident apart from the others of its group.
+fn location(incident: &Incident) -> &str {
     let origin = &incident.origin;
     [&origin.host, &origin.name, &origin.user]
         .into_iter()

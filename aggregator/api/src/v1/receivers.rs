@@ -95,7 +95,7 @@ pub(crate) async fn test(
     let started = Instant::now();
     let response = notifier.deliver_within(Duration::MAX, &notification).await;
     Ok(Json(rest::ReceiverTest {
-        node: api.node_name.to_string(),
+        member: api.node_name.to_string(),
         delivered: response.is_ok(),
         duration_ms: u64::try_from(started.elapsed().as_millis()).unwrap_or(u64::MAX),
         error: response.as_ref().err().map(ToString::to_string),

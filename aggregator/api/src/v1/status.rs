@@ -8,7 +8,7 @@ use axum::response::{IntoResponse, Response};
 use serde_json::json;
 use tiercel_alert::Text;
 use tiercel_rest::{
-    Component, ComponentState, Counters, History, JoiningMember, Member, Node,
+    Component, ComponentState, Counters, History, JoiningMember, LocalMember, Member,
     NotificationCounters, RejectedAlert, Status,
 };
 use tiercel_state::{UnixMillis, rfc3339};
@@ -29,7 +29,7 @@ pub(crate) async fn status(
 ) -> Result<Json<Status>, ApiError> {
     let status = api.view.status();
     let not_ready = readiness::fault(&*api.view);
-    let node = Node {
+    let local_member = LocalMember {
         id: status.node,
         name: api.node_name.to_string(),
         version: env!("CARGO_PKG_VERSION").to_owned(),
@@ -50,7 +50,7 @@ pub(crate) async fn status(
             .map(without_details)
             .collect();
         return Ok(Json(Status {
-            node,
+            member: local_member,
             role,
             leader: status.leader,
             ready,
@@ -77,7 +77,7 @@ pub(crate) async fn status(
     });
 
     Ok(Json(Status {
-        node,
+        member: local_member,
         cluster_id: status.cluster_id.map(|id| id.to_string()),
         role,
         leader: status.leader,

@@ -6,7 +6,7 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use ring::hmac;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
-use tiercel_alert::{Alert, FieldValue, Priority, RowKey, Text};
+use tiercel_alert::{Alert, FieldValue, IncidentGroupKey, Priority, Text};
 use tiercel_proto::AlertId;
 use tiercel_state::{Content, IncidentStatus, LinkKey, Notification, NotificationId, UnixMillis};
 
@@ -22,10 +22,10 @@ const URL_CHARS_MAX: usize = 600;
 /// The output field with the URL of a runbook. Prometheus alerts have an annotation of this name.
 const RUNBOOK_FIELD: &str = "runbook_url";
 
-/// The link in a thread's message also acknowledges the incidents of the same row that begin up to
+/// The link in a thread's message also acknowledges the incidents of the same incident group that begin up to
 /// this long after the message. The thread's replies report those incidents, and the page behind
 /// the link lists them.
-const ROW_LATER_MS: u64 = 3_600_000;
+const INCIDENT_GROUP_LATER_MS: u64 = 3_600_000;
 
 /// Length of a signature.
 const TAG_BYTES: usize = 32;
@@ -55,8 +55,11 @@ pub enum LinkAction {
     /// Acknowledges these incidents. With more than about 15 of them the URL is too long, and the
     /// message has no such link.
     Acknowledge { incidents: Vec<AlertId> },
-    /// Acknowledges the open incidents of a row of the queue that had begun by this time.
-    AcknowledgeRow { row: RowKey, until: UnixMillis },
+    /// Acknowledges the open incidents of an incident group that had begun by this time.
+    AcknowledgeIncidentGroup {
+        incident_group: IncidentGroupKey,
+        until: UnixMillis,
+    },
     /// Silences a rule for two hours.
     Silence {
         rule: Text,
@@ -114,7 +117,7 @@ impl ActionLink {
 pub(super) fn web_ui(external_url: &str, notification: &Notification, alert: &Alert) -> String {
     let external_url = external_url.trim_end_matches('/');
 
-    // The page of an incident leads to the others of its row. An incident of mere notices is gone
+    // The page of an incident leads to the others of its incident group. An incident of mere notices is gone
     // an hour or two after its last alert, while the page of its alert stays.
     if let Some(thread) = &notification.incident
         && thread.incident.needs_decision()
@@ -219,11 +222,11 @@ fn actions(notification: &Notification, alert: &Alert) -> Vec<(&'static str, Lin
 
     if status == IncidentStatus::Open && !incidents.is_empty() {
         let acknowledge = match &notification.incident {
-            // Later incidents of the same row are reported as replies in this thread, so the link
-            // acknowledges the row instead of a fixed list of incidents.
-            Some(thread) => LinkAction::AcknowledgeRow {
-                row: thread.row,
-                until: notification.created_at.plus_ms(ROW_LATER_MS),
+            // Later incidents of the same incident group are reported as replies in this thread, so the link
+            // acknowledges the incident group instead of a fixed list of incidents.
+            Some(thread) => LinkAction::AcknowledgeIncidentGroup {
+                incident_group: thread.incident_group,
+                until: notification.created_at.plus_ms(INCIDENT_GROUP_LATER_MS),
             },
             None => LinkAction::Acknowledge { incidents },
         };

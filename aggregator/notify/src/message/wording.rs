@@ -397,7 +397,7 @@ mod tests {
         let [kind, user, address] = origin;
         let place = |pod| json!({"hostname": "node-3", "pod": format!("cart-{pod}"), "sender": finding.sender});
         let incident = json!({
-            "id": finding.alert_id, "row": 0, "sender": finding.sender, "priority": finding.alert.priority,
+            "id": finding.alert_id, "incident_group": 0, "sender": finding.sender, "priority": finding.alert.priority,
             "origin": {"key": 0, "kind": kind, "host": "web-1", "user": user, "address": address, "name": ""},
             "tactics": 0, "first_at": 0, "last_at": 0, "ends_at": 0, "alerts": 2, "rules": [], "revision": 1,
             "places": Vec::from_iter((0..pods).map(place)), "status": "Open", "log": [], "findings": {},
@@ -405,7 +405,7 @@ mod tests {
         });
 
         let incident = Some(IncidentThread {
-            row: tiercel_alert::RowKey(0),
+            incident_group: tiercel_alert::IncidentGroupKey(0),
             incident: serde_json::from_value(incident).unwrap(),
             incidents: 1,
             is_reply: true,

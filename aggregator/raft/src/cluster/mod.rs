@@ -125,7 +125,7 @@ impl Cluster {
             state: state.clone(),
             failure: failure.clone(),
             leader_changes: counter!(
-                description: "Leader changes seen by this node.",
+                description: "Leader changes seen by this member.",
                 "tiercel_aggregator_raft_leader_changes_total",
             ),
             membership,

@@ -479,7 +479,7 @@ mod tests {
                 "node 2 (2:5051) was not reached: connection refused",
                 "no failure is tolerated: if one more voter fails, the cluster loses its quorum",
                 "receiver/file: failed since 1970-01-01T00:00:00.000Z: no space left",
-                "backups of node 3: failed since 1970-01-01T00:00:00.000Z: no space left",
+                "backups of member 3: failed since 1970-01-01T00:00:00.000Z: no space left",
             ],
         );
 

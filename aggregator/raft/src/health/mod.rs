@@ -68,7 +68,7 @@ fn components_of_cluster<'a>(
     all
 }
 
-/// Returns a line for people, such as `history of node 2: failed since TIME: no space left`.
+/// Returns a line for people, such as `history of member 2: failed since TIME: no space left`.
 pub fn describe_component(node: Option<NodeId>, component: &Component) -> String {
     let Component {
         name,
@@ -77,7 +77,7 @@ pub fn describe_component(node: Option<NodeId>, component: &Component) -> String
         since_ms,
     } = component;
     let node = node
-        .map(|node| format!(" of node {node}"))
+        .map(|node| format!(" of member {node}"))
         .unwrap_or_default();
     let separator = if reason.is_empty() { "" } else { ": " };
     format!(

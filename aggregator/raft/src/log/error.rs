@@ -36,7 +36,7 @@ pub enum LogError {
         fault: String,
     },
     /// The data directory belongs to another node.
-    #[error("failed to open log {}: it belongs to node {found}, but node.id is {expected}; set node.id to {found}, or data_dir to the directory of node {expected}", path.display())]
+    #[error("failed to open log {}: it belongs to member {found}, but member.id is {expected}; set member.id to {found}, or data_dir to the directory of member {expected}", path.display())]
     OtherNode {
         path: PathBuf,
         found: u64,

@@ -52,7 +52,7 @@ impl Cluster {
             let reason = format!("node {other} responds at {raft}, not node {node}");
             return Err(OperationError::rejected(
                 reason,
-                "check the address, and that data_dir belongs to node.id",
+                "check the address, and that data_dir belongs to member.id",
             ));
         }
 

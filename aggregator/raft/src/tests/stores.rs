@@ -123,7 +123,7 @@ async fn log_of_another_node_is_rejected() {
     LogStore::open(&path, 1).unwrap().close().await.unwrap();
     let error = LogStore::open(&path, 2).unwrap_err().to_string();
     assert!(
-        error.ends_with("set node.id to 1, or data_dir to the directory of node 2"),
+        error.ends_with("set member.id to 1, or data_dir to the directory of member 2"),
         "{error}"
     );
 }

@@ -216,7 +216,7 @@ impl Peers {
         .await
     }
 
-    pub(crate) async fn ask_agents(
+    pub(crate) async fn query_agents(
         &self,
         node: NodeId,
         member: &Member,
@@ -230,7 +230,7 @@ impl Peers {
         let mut client = self
             .shared_client(&member.raft, Traffic::History)
             .map_err(unavailable)?;
-        call(deadline, body, |request| client.ask_agents(request)).await
+        call(deadline, body, |request| client.query_agents(request)).await
     }
 
     pub(crate) async fn read_secret(

@@ -174,7 +174,7 @@ impl Member {
         format!(
             r#"# The settings of this member. More keys: /usr/share/doc/tiercel-aggregator/examples/aggregator.yaml
 # The cluster stores the routes and receivers: see `tiercelctl config show`.
-node: {{id: {id}}}
+member: {{id: {id}}}
 listen: {{ingest: "[::]:{INGEST_PORT}", raft: "[::]:{RAFT_PORT}", api: "[::]:{API_PORT}"}}
 tls:
   ca_file: {CERTIFICATES}/ca.pem

@@ -78,13 +78,13 @@ impl State {
         })
     }
 
-    /// Describes the thread of a notification about a row of the queue.
+    /// Describes the thread of a notification about an incident group.
     fn thread_of(
         &self,
         row: &OutboxEntry,
         message: Option<&Message>,
     ) -> Result<Option<IncidentThread>, DecodeAlertError> {
-        let SubjectKey::Row(key) = row.subject.key else {
+        let SubjectKey::IncidentGroup(key) = row.subject.key else {
             return Ok(None);
         };
 
@@ -106,7 +106,7 @@ impl State {
             .map(|entry| self.finding(entry))
             .transpose()?;
         Ok(Some(IncidentThread {
-            row: key,
+            incident_group: key,
             incident: Arc::clone(incident),
             incidents: row.digest.incidents.len(),
             is_reply,

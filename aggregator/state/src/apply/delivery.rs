@@ -63,7 +63,7 @@ pub struct NotificationInfo {
     pub id: NotificationId,
     pub receiver: Text,
     /// Subject of the notification.
-    pub about: String,
+    pub summary: String,
     pub created_at: UnixMillis,
     /// Number of attempts so far.
     pub attempts: u32,
@@ -114,7 +114,7 @@ impl NotificationInfo {
         Self {
             id,
             receiver: row.receiver.clone(),
-            about: row.about(),
+            summary: row.summary(),
             created_at: row.created_at,
             attempts: row.attempts,
             error,

@@ -38,7 +38,7 @@ pub(super) struct DeliveryLog {
 pub struct LoggedNotification {
     pub receiver: Text,
     /// Summary of the content.
-    pub about: Text,
+    pub summary: Text,
     pub created_at: UnixMillis,
     /// The latest attempts, oldest first.
     pub attempts: VecDeque<Attempt>,
@@ -84,7 +84,7 @@ impl LoggedNotification {
 
         Self {
             receiver: row.receiver.clone(),
-            about: row.about().into(),
+            summary: row.summary().into(),
             created_at: row.created_at,
             attempts: VecDeque::new(),
             until: row.digest.until,

@@ -455,7 +455,7 @@ impl State {
             }
         }
         // A bundle may have waited for an agent that has stopped.
-        self.rule_bundles.release_passed(&self.agents, self.now);
+        self.rule_bundles.promote_passed(&self.agents, self.now);
     }
 
     fn admit(&mut self, admission: Admission, effects: &mut Vec<Effect>) -> Vec<BatchReply> {

@@ -113,7 +113,7 @@ impl State {
         if has_spread {
             entry.resource = resource_with_node(alert);
         }
-        let subject = Subject::for_target(target, incident.row, &entry, policy);
+        let subject = Subject::for_target(target, incident.incident_group, &entry, policy);
 
         // Choose an action. The alerts in an overflow finding differ from each other, so they are
         // counted where others would be dropped as duplicates.

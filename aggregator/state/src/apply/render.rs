@@ -98,11 +98,11 @@ impl State {
         self.write_outbox(text)?;
         for (id, dead_letter) in self.dead_letters.iter() {
             let receiver = &dead_letter.row.receiver;
-            let about = dead_letter.row.about();
+            let summary = dead_letter.row.summary();
             let reason = dead_letter.reason.name();
             writeln!(
                 text,
-                "failed {id} to {receiver}: {about}, {reason} at {}: {}",
+                "failed {id} to {receiver}: {summary}, {reason} at {}: {}",
                 dead_letter.at, dead_letter.error
             )?;
         }
@@ -182,7 +182,7 @@ impl State {
                 text,
                 "notification {id} to {}: {}",
                 row.receiver,
-                row.about()
+                row.summary()
             )?;
             if let Some(entry) = row.digest.single() {
                 write!(text, " {} suppressed {}", entry.alert_id, entry.suppressed)?;

@@ -13,7 +13,7 @@ impl State {
     /// origin. An agent can only write to an incident to which it has added an alert.
     pub(super) fn log_response(&mut self, alert: &StoredAlert, record: Record) {
         let named = match &record.requester {
-            Requester::Person { incident, .. } => incident.parse::<AlertId>().ok(),
+            Requester::User { incident, .. } => incident.parse::<AlertId>().ok(),
             Requester::Policy { .. } => None,
         };
         if let Some(id) = named.or_else(|| self.incidents.latest_of(alert.origin.key)) {

@@ -145,12 +145,12 @@ impl State {
         self.counters.routed_sent_later += digest.len();
         let message = self.send(receiver, subject, digest, effects);
 
-        // The lead is the message that further findings continue. Only in a conversation about a
-        // row does this message become the lead. Other conversations keep their lead, and get their
+        // The lead is the message that further findings continue. Only in a conversation about an
+        // incident group does this message become the lead. Other conversations keep their lead, and get their
         // previous `active_at` back.
         if let Some(conversation) = self.conversations.get_mut(receiver, subject) {
             match subject {
-                SubjectKey::Row(_) => conversation.lead = message,
+                SubjectKey::IncidentGroup(_) => conversation.lead = message,
                 SubjectKey::Activity(_) | SubjectKey::Group(_) | SubjectKey::Limit(_) => {
                     conversation.active_at = active_at;
                 }

@@ -26,7 +26,7 @@ pub struct NewConfig {
     /// The member whose file has this configuration; `None` if a user applies it.
     pub file_of: Option<u64>,
     /// The version that was edited. The configuration is refused if another version is current.
-    pub based_on: Option<u64>,
+    pub base_version: Option<u64>,
 }
 
 impl NewConfig {
@@ -94,10 +94,10 @@ impl ConfigVersions {
     /// Whether the configuration would undo a change that was made after its author had read it.
     /// A repeated proposal undoes nothing, because its content is current.
     pub(crate) fn conflicts_with(&self, new: &NewConfig) -> bool {
-        let (Some(based_on), Some(current)) = (new.based_on, self.current()) else {
+        let (Some(base_version), Some(current)) = (new.base_version, self.current()) else {
             return false;
         };
-        based_on != current.number && new.digest != current.digest
+        base_version != current.number && new.digest != current.digest
     }
 
     /// Makes the configuration the current version, and returns the entry for the audit log.
@@ -187,7 +187,7 @@ mod tests {
                     digest,
                     changes: "".into(),
                     file_of,
-                    based_on: None,
+                    base_version: None,
                 },
                 &ada(),
                 UnixMillis(1),
@@ -262,12 +262,12 @@ mod tests {
 
     #[test]
     fn second_edit_of_one_version_conflicts_with_the_first() {
-        let edit = |digest, based_on| NewConfig {
+        let edit = |digest, base_version| NewConfig {
             text: "".into(),
             digest,
             changes: "".into(),
             file_of: None,
-            based_on,
+            base_version,
         };
         let mut config = ConfigVersions::default();
         config.apply(edit(1, None), &ada(), UnixMillis(1));
@@ -292,7 +292,7 @@ mod tests {
                     digest,
                     changes: "".into(),
                     file_of: None,
-                    based_on: None,
+                    base_version: None,
                 },
                 &ada(),
                 UnixMillis(1),

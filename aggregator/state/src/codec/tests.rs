@@ -159,7 +159,7 @@ fn commands() -> Vec<Command> {
         digest: 1,
         changes: "route".into(),
         file_of: Some(1),
-        based_on: None,
+        base_version: None,
     };
     let configured = Command::UserAction {
         at,

@@ -4,7 +4,7 @@
 //!
 //! | receiver or route | subject | first finding | further findings |
 //! |---|---|---|---|
-//! | people | the row of the queue | a message, at once | replies to that message |
+//! | people | the incident group | a message, at once | replies to that message |
 //! | programs | the same activity on any resource | a message, at once | further messages |
 //! | a route with `group_by` | the group | waits for `group_wait` | further messages |
 //! | above a rate limit | the rule | waits for `summary_interval` | further messages |
@@ -16,7 +16,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
-use tiercel_alert::{Priority, RowKey, SpreadKey, Text};
+use tiercel_alert::{IncidentGroupKey, Priority, SpreadKey, Text};
 use tiercel_proto::AlertId;
 
 use super::digest::{Digest, DigestEntry};
@@ -38,7 +38,7 @@ const INTERVAL_MS: u64 = 300_000;
 /// Time until a reply may contain the same finding again: the default of `repeat_interval`.
 const REPLY_REPEAT_MS: u64 = 4 * HOUR_MS;
 /// After this time without a finding, people get a new message instead of a reply.
-const ROW_QUIET_MS: u64 = HOUR_MS;
+const INCIDENT_GROUP_QUIET_MS: u64 = HOUR_MS;
 /// A message is continued for at most this long, because it is far up in its channel by then.
 const CONTINUED_MS_MAX: u64 = 24 * HOUR_MS;
 
@@ -63,7 +63,7 @@ pub(crate) struct Subject {
 
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) enum SubjectKey {
-    Row(RowKey),
+    IncidentGroup(IncidentGroupKey),
     Activity(SpreadKey),
     Group(GroupKey),
     /// The name of a rule that is above its rate limit.
@@ -130,29 +130,29 @@ pub(crate) enum Update {
 }
 
 impl Subject {
-    /// Returns the subject under which a receiver gets a finding. `row` is the incident's queue row.
+    /// Returns the subject under which a receiver gets a finding.
     pub(crate) fn for_target(
         target: &Target,
-        row: RowKey,
+        incident_group: IncidentGroupKey,
         entry: &DigestEntry,
         policy: &Policy,
     ) -> Self {
         match (&target.group, target.audience) {
             (Some(grouping), audience) => Self::group(grouping, audience, policy),
-            (None, Audience::People) => Self::row(row, policy),
+            (None, Audience::People) => Self::incident_group(incident_group, policy),
             (None, Audience::Programs) => Self::activity(entry, policy.dedup_window_ms),
         }
     }
 
-    fn row(row: RowKey, policy: &Policy) -> Self {
+    fn incident_group(key: IncidentGroupKey, policy: &Policy) -> Self {
         Self {
-            key: SubjectKey::Row(row),
+            key: SubjectKey::IncidentGroup(key),
             audience: Audience::People,
             labels: Vec::new(),
             wait_ms: WAIT_MS,
             interval_ms: INTERVAL_MS,
             repeat_ms: REPLY_REPEAT_MS,
-            quiet_ms: ROW_QUIET_MS,
+            quiet_ms: INCIDENT_GROUP_QUIET_MS,
             window_ms: policy.dedup_window_ms,
         }
     }
@@ -198,13 +198,13 @@ impl Subject {
 
     /// Returns the key for a new message with these findings.
     ///
-    /// A pager wakes somebody for each new key. So each message about a row has a key of its own.
+    /// A pager wakes somebody for each new key. So each message about an incident group has a key of its own.
     /// Other messages keep their key as long as they only repeat the same findings of the same
     /// incidents, with the same priority.
     pub(crate) fn message_key(&self, digest: &Digest) -> MessageKey {
         let (seed, is_repeatable) = match &self.key {
             SubjectKey::Limit(rule) => return MessageKey(hash_texts(0, [&**rule])),
-            SubjectKey::Row(RowKey(key)) => (*key, false),
+            SubjectKey::IncidentGroup(IncidentGroupKey(key)) => (*key, false),
             // Findings that are only counted may be new.
             SubjectKey::Activity(SpreadKey(key)) | SubjectKey::Group(GroupKey(key)) => {
                 (*key, digest.unnamed() == 0)
@@ -283,9 +283,9 @@ impl ConversationView<'_> {
     pub(crate) fn is_urgent(&self, entry: &DigestEntry) -> bool {
         match (self.subject, self.lead) {
             (SubjectKey::Group(_) | SubjectKey::Limit(_), _) => false,
-            (SubjectKey::Row(_) | SubjectKey::Activity(_), None) => true,
+            (SubjectKey::IncidentGroup(_) | SubjectKey::Activity(_), None) => true,
             (SubjectKey::Activity(_), _) if self.is_quiet => true,
-            (SubjectKey::Row(_) | SubjectKey::Activity(_), Some((_, lead))) => entry
+            (SubjectKey::IncidentGroup(_) | SubjectKey::Activity(_), Some((_, lead))) => entry
                 .incident
                 .is_some_and(|incident| self.needs_new_message(lead, incident, entry.priority)),
         }
@@ -304,7 +304,7 @@ impl ConversationView<'_> {
                 .is_some_and(|entry| message.is_repeated_by(entry, self.now))
         };
 
-        if let (SubjectKey::Row(_), Some((key, lead))) = (self.subject, self.lead) {
+        if let (SubjectKey::IncidentGroup(_), Some((key, lead))) = (self.subject, self.lead) {
             let mut incidents = digest.incidents.iter();
             if repeats(lead) {
                 return (Purpose::Repeat, key);

@@ -134,12 +134,12 @@ impl OutboxEntry {
     }
 
     /// Describes the content for lists of notifications.
-    pub(crate) fn about(&self) -> String {
+    pub(crate) fn summary(&self) -> String {
         let findings = self.digest.len();
         let content = match (&self.subject.key, self.digest.single()) {
             (SubjectKey::Limit(rule), _) => format!("{rule} rate-limited, {findings} alerts"),
             (_, Some(entry)) => entry.rule.to_string(),
-            (SubjectKey::Row(_), None) => format!("{findings} findings"),
+            (SubjectKey::IncidentGroup(_), None) => format!("{findings} findings"),
             (SubjectKey::Activity(_) | SubjectKey::Group(_), None) => {
                 let labels = self.subject.labels.iter();
                 let labels: Vec<String> = labels

@@ -19,7 +19,7 @@ pub(crate) const AGENTS_MAX: usize = 100_000;
 /// How long an agent is listed after a clean shutdown. Nodes are often short-lived.
 const STOPPED_SHOWN_MS: u64 = 24 * 3_600_000;
 
-/// How long an offline or refused agent is listed, unless an operator removes it.
+/// How long an offline or rejected agent is listed, unless an operator removes it.
 const OFFLINE_SHOWN_MS: u64 = 30 * 24 * 3_600_000;
 
 /// How long the removal of an agent is remembered: longer than its certificate is valid, together
@@ -38,7 +38,7 @@ pub struct AgentReport {
     /// SHA-256 of the description of the rules, which identifies their [`RuleSet`](crate::RuleSet).
     pub rules_description_sha256: Text,
     /// SHA-256 of the loaded BPF programs.
-    pub programs_sha256: Text,
+    pub bpf_programs_sha256: Text,
     /// Hooks that the rules need but that failed to attach.
     pub missing: Vec<Text>,
     /// The activity that is not monitored because hooks are missing.
@@ -79,14 +79,14 @@ pub enum Presence {
     Stopping,
     /// After the heartbeat, not even the kernel of the node has responded any more.
     Vanished,
-    /// The member has refused the certificate, for the reason in this failed component. The report is
+    /// The member has rejected the certificate, for the reason in this failed component. The report is
     /// empty.
-    Refused(Component),
+    Rejected(Component),
 }
 
 impl Presence {
-    pub fn is_refused(&self) -> bool {
-        matches!(self, Self::Refused(_))
+    pub fn is_rejected(&self) -> bool {
+        matches!(self, Self::Rejected(_))
     }
 }
 
@@ -109,7 +109,7 @@ pub enum AgentState {
     /// No heartbeat within `agents.offline_after`.
     Offline,
     /// The agent tries to connect, but its certificate is revoked or has expired.
-    Refused,
+    Rejected,
     /// The agent announced a clean shutdown.
     Stopped,
     /// Heartbeats arrive.
@@ -118,7 +118,12 @@ pub enum AgentState {
 
 impl AgentState {
     /// All states, the most urgent first.
-    pub const ALL: [Self; 4] = [Self::Offline, Self::Refused, Self::Stopped, Self::Connected];
+    pub const ALL: [Self; 4] = [
+        Self::Offline,
+        Self::Rejected,
+        Self::Stopped,
+        Self::Connected,
+    ];
 
     /// Name in metrics, JSON and logs.
     pub fn name(self) -> &'static str {
@@ -132,7 +137,7 @@ pub struct Agent {
     /// Connection state.
     pub state: AgentState,
     /// Time of the last heartbeat. Most heartbeats are not committed, so a connected agent has
-    /// usually sent later ones. For a refused agent, it is the time of a recent attempt to connect.
+    /// usually sent later ones. For a rejected agent, it is the time of a recent attempt to connect.
     pub last_heartbeat_at: UnixMillis,
     /// Whether receivers were notified that the agent is gone.
     pub is_notified: bool,
@@ -204,8 +209,8 @@ pub enum AgentChange {
         /// State of the agent when the leader detected this. The alert describes this state.
         was: AgentState,
     },
-    /// An agent that is not connected was refused. The failed component says why, and what helps.
-    Refused(Component),
+    /// An agent that is not connected was rejected. The failed component says why, and what helps.
+    Rejected(Component),
     /// Kubernetes has removed the node, so the agent is removed too.
     NodeRemoved,
 }
@@ -264,7 +269,7 @@ impl Agents {
         self.by_name.retain(|_, agent| match agent.state {
             AgentState::Connected => true,
             AgentState::Stopped => now.since_ms(agent.last_heartbeat_at) < STOPPED_SHOWN_MS,
-            AgentState::Offline | AgentState::Refused => {
+            AgentState::Offline | AgentState::Rejected => {
                 now.since_ms(agent.last_heartbeat_at) < OFFLINE_SHOWN_MS
             }
         });
@@ -304,7 +309,7 @@ impl Agents {
                 };
                 alert.filter(|_| was_notified)
             }
-            (AgentChange::Heartbeat(_) | AgentChange::Refused(_), None) if is_full => {
+            (AgentChange::Heartbeat(_) | AgentChange::Rejected(_), None) if is_full => {
                 self.rejected += 1;
                 None
             }
@@ -322,17 +327,17 @@ impl Agents {
             }
 
             // A thief with an old certificate must not change the entry of a connected agent.
-            (AgentChange::Refused(_), Some(agent)) if agent.state == AgentState::Connected => None,
-            (AgentChange::Refused(reason), known) => {
+            (AgentChange::Rejected(_), Some(agent)) if agent.state == AgentState::Connected => None,
+            (AgentChange::Rejected(reason), known) => {
                 let is_news = known
                     .as_ref()
-                    .is_none_or(|agent| agent.state != AgentState::Refused);
+                    .is_none_or(|agent| agent.state != AgentState::Rejected);
                 let report = AgentReport {
                     components: vec![reason],
                     ..known.map(|agent| agent.report.clone()).unwrap_or_default()
                 };
                 let agent = Agent {
-                    state: AgentState::Refused,
+                    state: AgentState::Rejected,
                     last_heartbeat_at,
                     is_notified: true,
                     report,

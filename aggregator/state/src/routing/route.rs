@@ -35,7 +35,7 @@ pub struct Route {
     pub receiver: Text,
     /// How findings are grouped; `None` if each finding gets a notification of its own.
     pub group_by: Option<GroupBy>,
-    /// Whether people read the receiver, and get one thread for each row of the queue.
+    /// Whether people read the receiver, and get one thread for each incident group.
     pub incidents: bool,
     /// `continue`: whether the following siblings are evaluated after this route has matched.
     pub continue_matching: bool,

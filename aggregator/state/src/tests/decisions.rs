@@ -869,7 +869,7 @@ fn summaries_beyond_the_limit_share_one_notification() {
         .iter()
         .filter_map(|(_, row)| match &row.subject.key {
             SubjectKey::Limit(rule) => Some((&**rule, row.digest.len())),
-            SubjectKey::Row(_) | SubjectKey::Activity(_) | SubjectKey::Group(_) => None,
+            SubjectKey::IncidentGroup(_) | SubjectKey::Activity(_) | SubjectKey::Group(_) => None,
         })
         .collect();
     assert_eq!(summaries.len(), bound + 1);

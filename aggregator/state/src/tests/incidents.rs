@@ -219,7 +219,7 @@ fn backup_on_three_hosts_is_one_message_that_ends_with_the_last_incident() {
 }
 
 #[test]
-fn further_host_wakes_somebody_after_a_decision_about_its_row() {
+fn further_host_wakes_somebody_after_a_decision_about_its_incident_group() {
     check(
         "0s direct s/a+h1@pager s/b+h1^@pager
         1s acknowledge s+h1

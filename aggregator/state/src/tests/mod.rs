@@ -21,7 +21,8 @@ use bytes::Bytes;
 use expect_test::Expect;
 use prost::Message as _;
 use tiercel_alert::{
-    Alert, Fingerprint, OriginKey, OriginKind, Priority, RowKey, SpreadKey, Tactics, Timestamp,
+    Alert, Fingerprint, IncidentGroupKey, OriginKey, OriginKind, Priority, SpreadKey, Tactics,
+    Timestamp,
 };
 use tiercel_proto::envelope::{Generation, Lane, Sequence, SpoolId};
 use tiercel_proto::v1;
@@ -463,7 +464,7 @@ fn alert(notation: &str, receivers: &str) -> StoredAlert {
             address: "".into(),
             name: origin_name.as_str().into(),
         },
-        row: RowKey(key(&format!("{origin}/{name}"))),
+        incident_group: IncidentGroupKey(key(&format!("{origin}/{name}"))),
         tactics: Tactics::default(),
         is_recovery: false,
         fingerprint: Fingerprint(key(&format!("{origin_name}/{activity}"))),

@@ -49,7 +49,7 @@ fn record_is_logged_once_and_only_by_an_agent_of_the_incident() {
     let before = Arc::clone(state.incidents().next().unwrap());
 
     let by_id = Record {
-        requester: Requester::Person {
+        requester: Requester::User {
             author: "ada".to_owned(),
             note: String::new(),
             incident: before.id.to_string(),
@@ -75,13 +75,13 @@ fn record_is_logged_once_and_only_by_an_agent_of_the_incident() {
 }
 
 #[test]
-fn refusals_leave_room_for_an_action_and_are_charged_to_their_agent() {
+fn rejections_leave_room_for_an_action_and_are_charged_to_their_agent() {
     let mut state = State::default();
     let attack = alert_from("web-1", "miner");
     take(&mut state, attack.clone());
 
     for id in 0..1_000 {
-        send(&mut state, &attack, "web-1", &record(id, Outcome::Refused));
+        send(&mut state, &attack, "web-1", &record(id, Outcome::Rejected));
     }
     send(
         &mut state,

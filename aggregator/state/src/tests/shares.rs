@@ -31,7 +31,7 @@ fn flood(state: &mut State, count: u128, receivers: &str, vary: impl Fn(&mut Sto
 
 fn with_new_origin(alert: &mut StoredAlert, number: u128) {
     alert.origin.key = OriginKey(number);
-    alert.row = RowKey(number);
+    alert.incident_group = IncidentGroupKey(number);
     alert.hostname = format!("host-{number}").into();
     alert.resource = alert.hostname.clone();
 }
@@ -297,7 +297,7 @@ fn one_finding_in_ever_new_pods_stays_within_the_share() {
 
 #[test]
 fn crowded_sender_loses_no_incident_and_no_message_in_which_another_has_a_part() {
-    // The flooding sender begins the incident of a workload, and a row that has another host too.
+    // The flooding sender begins the incident of a workload, and an incident group that has another host too.
     let mut state = State::default();
     for line in [
         "0s direct shop/a+=lab-7@pager shop/a+=db-1@pager row/a+lab-7@pager row/a+db-1@pager",

@@ -2,7 +2,7 @@
 //! for a while. It is the only thing that has a status, an assignee, a verdict and a log.
 
 use serde::{Deserialize, Serialize};
-use tiercel_alert::{Fingerprint, Origin, OriginKind, Priority, RowKey, Tactics, Text};
+use tiercel_alert::{Fingerprint, IncidentGroupKey, Origin, OriginKind, Priority, Tactics, Text};
 use tiercel_proto::AlertId;
 use tiercel_proto::response::Record;
 
@@ -54,10 +54,10 @@ pub struct Incident {
     /// Normally the ID of its first alert.
     pub id: AlertId,
     pub origin: Origin,
-    /// The row of the queue that shows the incident. It is taken from the first alert that [needs a
+    /// The incident group that shows the incident. It is taken from the first alert that [needs a
     /// decision](Self::needs_decision). Otherwise an attack that follows a routine notice would
-    /// appear in the row of that notice.
-    pub row: RowKey,
+    /// appear in the incident group of that notice.
+    pub incident_group: IncidentGroupKey,
     /// The sender of the first alert, whose share the incident counts against.
     pub sender: Sender,
     /// The most severe priority.
@@ -199,7 +199,7 @@ impl Incident {
         let incident = Self {
             id,
             origin: alert.origin.clone(),
-            row: alert.row,
+            incident_group: alert.incident_group,
             sender: sender.clone(),
             priority: alert.priority,
             tactics: Tactics::default(),
@@ -264,7 +264,7 @@ impl Incident {
         window_ms: u64,
     ) -> Novelty {
         if !self.needs_decision() && alert.priority.is_at_least(Priority::Warning) {
-            self.row = alert.row;
+            self.incident_group = alert.incident_group;
         }
         self.priority = self.priority.most_severe(alert.priority);
         self.tactics = self.tactics.union(alert.tactics);

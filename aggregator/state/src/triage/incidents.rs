@@ -10,7 +10,9 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
-use tiercel_alert::{Fingerprint, Origin, OriginKey, OriginKind, RowKey, SpreadKey, Text};
+use tiercel_alert::{
+    Fingerprint, IncidentGroupKey, Origin, OriginKey, OriginKind, SpreadKey, Text,
+};
 use tiercel_proto::envelope::{AlertId, Generation, Lane, Sequence};
 use tiercel_proto::response::Record;
 
@@ -182,7 +184,7 @@ impl Incidents {
         let fingerprint = hash_texts(origin.key.0, [&*rule]);
         Some(StoredAlert {
             rule,
-            row: RowKey(origin.key.0),
+            incident_group: IncidentGroupKey(origin.key.0),
             fingerprint: Fingerprint(fingerprint),
             spread_key: SpreadKey(fingerprint),
             origin,

@@ -28,7 +28,7 @@ export function Banners() {
       {status && status.leader === null && (
         <Notice>
           <p>
-            <b>The cluster has no leader.</b> Read-only until a majority of its nodes is available:
+            <b>The cluster has no leader.</b> Read-only until a majority of its members is available:
             incidents cannot be decided, and alerts cannot be silenced.
           </p>
           <a href={href("/cluster")}>Cluster</a>

@@ -50,8 +50,8 @@ export function Header() {
   }, [status]);
 
   const components = status?.components ?? [];
-  // A refused agent delivers no alerts either.
-  const offline = (agents?.counts.offline ?? 0) + (agents?.counts.refused ?? 0);
+  // A rejected agent delivers no alerts either.
+  const offline = (agents?.counts.offline ?? 0) + (agents?.counts.rejected ?? 0);
   const active = silences?.filter(({ status }) => status.state === "active").length ?? 0;
   // The badges next to the links, by the name of the page.
   const badges: Record<string, preact.ComponentChild> = {

@@ -138,7 +138,7 @@ function Decision({ step }: { step: Step }) {
 }
 
 function Delivery({ notification, alert }: { notification: AlertNotification; alert: Alert }) {
-  const { receiver, about, state, attempts } = notification;
+  const { receiver, summary, state, attempts } = notification;
   const last = attempts.at(-1);
   const unfinishedMark = state === "failed" ? "✕" : "…";
   const latency = last?.ended_at ? Date.parse(last.ended_at) - Date.parse(alert.received_at) : null;
@@ -150,7 +150,7 @@ function Delivery({ notification, alert }: { notification: AlertNotification; al
       </i>
       <span>
         {state === "delivered" ? "Notified" : `Notification ${state}:`} <b>{visible(receiver)}</b>
-        {about && `, ${visible(about)}`}
+        {summary && `, ${visible(summary)}`}
         {last?.error && <code class="bad"> {visible(last.error)}</code>}
       </span>
       <span class="latency">{latency !== null && `after ${latencyText(latency)}`}</span>

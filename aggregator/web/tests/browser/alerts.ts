@@ -1,4 +1,4 @@
-/** Alerts as a cluster has them on a normal day, for tests and pictures of the pages. */
+/** Alerts as a cluster has them on a normal day, for tests and screenshots of the pages. */
 import type { SentAlert } from "./session";
 
 /** Priority, rule, host, namespace and pod, command, tactic, and number of alerts. */
@@ -79,7 +79,7 @@ const DAY: [string, string, string, string, string, string, number][] = [
   ],
   [
     "Notice",
-    "Interpreter listens on an unusual port",
+    "Interpreter listening on an unusual port",
     "ci-4",
     "ci/render",
     "python3 -m http.server",

@@ -16,7 +16,7 @@ import {
   PHONE,
   problems,
   sendAlerts,
-  takePicture,
+  takeScreenshot,
   tiercelctl,
 } from "./session";
 
@@ -35,7 +35,7 @@ beforeAll(async () => {
 
 afterEach(async ({ task }) => {
   if (task.result?.state === "fail")
-    await takePicture(page, `failed: ${task.name.replaceAll("/", " ")}`);
+    await takeScreenshot(page, `failed: ${task.name.replaceAll("/", " ")}`);
 });
 
 afterAll(() => browser?.close());
@@ -97,7 +97,7 @@ describe.skipIf(process.env.TIERCEL_BENCH)("a day", () => {
   test.each([
     {
       name: webShell,
-      picture: "web-shell",
+      screenshot: "web-shell",
       origin: /Entry point\s+apache2, CGI program lookup, as www-data/,
       touched: [
         /\/tmp\/update in no earlier alert, no alert elsewhere/,
@@ -106,7 +106,7 @@ describe.skipIf(process.env.TIERCEL_BENCH)("a day", () => {
     },
     {
       name: login,
-      picture: "stolen-key",
+      screenshot: "stolen-key",
       origin: /Entry point\s+Login of alice from 198.51.100.30 on app-\d+, as root/,
       touched: [
         /ld.so.preload written, in no earlier alert, no alert elsewhere/,
@@ -116,7 +116,7 @@ describe.skipIf(process.env.TIERCEL_BENCH)("a day", () => {
     },
     {
       name: "shop/checkout",
-      picture: "miner",
+      screenshot: "miner",
       origin: /Entry point\s+sh, as app, in pod checkout-/,
       touched: [
         /198.51.100.7:4444 in no earlier alert, no alert elsewhere/,
@@ -125,18 +125,18 @@ describe.skipIf(process.env.TIERCEL_BENCH)("a day", () => {
     },
     {
       name: quietLogin,
-      picture: "quiet",
+      screenshot: "quiet",
       origin: /Entry point\s+Login of deploy from 198.51.100.40 on web-\d+, as root/,
       touched: [/deploy\/.ssh\/authorized_keys written, in no earlier alert, no alert elsewhere/],
     },
   ])(
     "one click says how $name began, who did it, and what it touched",
-    async ({ name, picture, origin, touched }) => {
+    async ({ name, screenshot, origin, touched }) => {
       await open(name);
       const text = await page.getByRole("main").innerText();
       expect(text).toMatch(origin);
       for (const artifact of touched) expect(text).toMatch(artifact);
-      await checkAccessibility(page, `day-incident-${picture}`);
+      await checkAccessibility(page, `day-incident-${screenshot}`);
       await checkNumber(page.getByRole("heading", { name: "Timeline" }).getByRole("link"));
     },
   );
@@ -150,7 +150,7 @@ describe.skipIf(process.env.TIERCEL_BENCH)("a day", () => {
 
     await page.setViewportSize(PHONE);
     await page.locator(".tree").scrollIntoViewIfNeeded();
-    await takePicture(page, "day-tree-phone");
+    await takeScreenshot(page, "day-tree-phone");
     expect(
       await page.locator(".tree").evaluate((tree) => tree.scrollWidth - tree.clientWidth),
     ).toBe(0);
@@ -158,9 +158,11 @@ describe.skipIf(process.env.TIERCEL_BENCH)("a day", () => {
 
     await page.locator(".entries code", { hasText: "uname -a" }).click();
     expect(await page.locator(".tree .alerted").innerText()).toContain("uname -a");
-    await page.locator(".tree").getByRole("link", { name: "Downloaded file run" }).click();
+    await page.locator(".tree").getByRole("link", { name: "Downloaded file executed" }).click();
     expect(await page.locator(".entries .marked").allInnerTexts()).toEqual([
-      expect.stringMatching(/Downloaded file run.*Program run from a scratch directory.*update 0/s),
+      expect.stringMatching(
+        /Downloaded file executed.*Program run from a temporary directory.*update 0/s,
+      ),
     ]);
   });
 
@@ -177,7 +179,9 @@ describe.skipIf(process.env.TIERCEL_BENCH)("a day", () => {
     const download = page.waitForEvent("download");
     await page.getByText("Report as Markdown").click();
     const report = readFileSync(await (await download).path(), "utf8");
-    expect(report).toMatch(/^# Critical: app-.*Host isolated.*Loader preload file changed/s);
+    expect(report).toMatch(
+      /^# Critical: app-.*Host isolated.*Dynamic loader preload file changed/s,
+    );
     expect(ctl("incidents", "export", id)).toBe(report);
     expect(ctl("incidents", "export", id, "--format=ndjson")).toContain("/etc/ld.so.preload");
     expect(ctl("incidents", "list", "--status=acknowledged")).toContain(id);
@@ -226,7 +230,7 @@ describe.skipIf(process.env.TIERCEL_BENCH)("a day", () => {
     await page.getByRole("button", { name: "Time" }).click();
     await expect
       .poll(() => page.locator("td.rule").allInnerTexts(), { timeout: 20_000 })
-      .toEqual(["Shell started by a web server", "SSH connection of a service account"]);
+      .toEqual(["Shell started by a web server", "SSH connection from a service account"]);
     expect(page.url()).toContain("from=2020-01-01");
     expect(problems).toEqual([]);
   });

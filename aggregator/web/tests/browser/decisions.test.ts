@@ -10,7 +10,7 @@ import {
   problems,
   type SentAlert,
   sendAlerts,
-  takePicture,
+  takeScreenshot,
 } from "./session";
 
 let browser: Browser;
@@ -25,7 +25,7 @@ beforeAll(async () => {
 
 afterEach(async ({ task }) => {
   if (task.result?.state === "fail")
-    await takePicture(page, `failed: ${task.name.replaceAll("/", " ")}`);
+    await takeScreenshot(page, `failed: ${task.name.replaceAll("/", " ")}`);
 });
 
 afterAll(() => browser?.close());
@@ -85,11 +85,11 @@ const dialog = () => page.getByRole("dialog");
 const pressResolve = () => dialog().getByRole("button", { name: "Resolve" }).click();
 const queueNames = () => page.locator("tbody.open .rule").allInnerTexts();
 
-test("a single critical finding is above a row of warnings, which shows the host that differs", async () => {
+test("a single critical finding is above a group of warnings, which shows the host that differs", async () => {
   await send(
     critical(alertOf("db-9", {}, "Shell on a network connection", "sh -i")),
     ...["web-1", "web-2", "web-3"].map((hostname) => backupOn(hostname)),
-    alertOf("web-2", BACKUP, "SSH login key added", "tee -a /root/.ssh/authorized_keys"),
+    alertOf("web-2", BACKUP, "SSH authorized keys changed", "tee -a /root/.ssh/authorized_keys"),
   );
   await page.goto("/");
   await page.getByRole("heading", { name: "4 open incidents" }).waitFor();
@@ -98,11 +98,11 @@ test("a single critical finding is above a row of warnings, which shows the host
     "3 hosts, scheduled job of root: /usr/local/sbin/backup",
   ]);
 
-  await page.getByText("SSH login key added (1 of 3)").waitFor();
+  await page.getByText("SSH authorized keys changed (1 of 3)").waitFor();
   await page.getByText("web-2 has rules that others lack").click();
   const items = page.locator(".queue details li");
   await items.nth(2).waitFor();
-  expect(await items.first().innerText()).toMatch(/^web-2 .* also SSH login key added$/);
+  expect(await items.first().innerText()).toMatch(/^web-2 .* also SSH authorized keys changed$/);
   await checkAccessibility(page, "queue-row");
 
   await items.getByRole("link", { name: "web-2" }).click();
@@ -131,7 +131,7 @@ test("an incident is taken, assigned and resolved, and its page keeps the record
   await summary.getByText(/Resolved as attack by analyst, \d\d:\d\d: Key removed/).waitFor();
 
   expect(await page.locator(".entries").innerText()).toMatch(
-    /SSH login key added.*analyst .*operator.*analyst resolved .*attack.*Key removed/s,
+    /SSH authorized keys changed.*analyst .*operator.*analyst resolved .*attack.*Key removed/s,
   );
   await checkAccessibility(page, "incident-resolved");
 });
@@ -173,7 +173,9 @@ test("a backup on all hosts takes one decision, and the same command from a logi
 test("logins from one address are related, and the selected ones are decided together", async () => {
   const intruder = login("carol", "198.51.100.7");
   await send(
-    critical(alertOf("db-1", intruder, "Loader preload file changed", "tee /etc/ld.so.preload")),
+    critical(
+      alertOf("db-1", intruder, "Dynamic loader preload file changed", "tee /etc/ld.so.preload"),
+    ),
     alertOf("db-2", intruder, "Search for keys or passwords", "grep -r PRIVATE /home"),
     alertOf("db-3", intruder, "Login or audit log cleared", "truncate -s 0 /var/log/wtmp"),
   );
@@ -244,7 +246,7 @@ test.each(["queue", "page"])(
   async (place) => {
     const hostname = `busy-${place}`;
     const origin = login(place, `192.0.2.${place.length}`);
-    await send(alertOf(hostname, origin, "File below /etc written", "vim /etc/hosts"));
+    await send(alertOf(hostname, origin, "File written under /etc", "vim /etc/hosts"));
     await page.goto(`/?q=${hostname}`);
     await page.getByRole("row", { name: hostname }).focus();
     if (place === "page") {
@@ -298,7 +300,7 @@ test("a row in use holds back its news, and stays open after an acknowledgement 
   expect(await incidentsOn("db-9")).toMatchObject([{ status: "open", assignee: "analyst" }]);
 });
 
-test("S fills in the form for a silence with the origin of a row", async () => {
+test("S fills in the form for a silence with the origin of a group", async () => {
   await page.getByRole("row", { name: /login of bob/ }).focus();
   await page.keyboard.press("s");
   await page
@@ -310,7 +312,7 @@ test("S fills in the form for a silence with the origin of a row", async () => {
 
 test("one dialog silences an administrator, whose alerts return in a later timeline", async () => {
   const alice = login("alice", "192.0.2.10");
-  await send(alertOf("app-1", alice, "File below /etc written", "vim /etc/hosts"));
+  await send(alertOf("app-1", alice, "File written under /etc", "vim /etc/hosts"));
   await openIncidentOn("app-1");
   await page.getByRole("button", { name: "Resolve…" }).click();
   await page.getByLabel("This is expected").check();

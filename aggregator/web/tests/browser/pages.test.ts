@@ -16,7 +16,7 @@ import {
   problems,
   runInPod,
   sendAlerts,
-  takePicture,
+  takeScreenshot,
   tiercelctl,
   violations,
   violationsInBothThemes,
@@ -35,7 +35,7 @@ beforeAll(async () => {
 
 afterEach(async ({ task }) => {
   if (task.result?.state === "fail")
-    await takePicture(page, `failed: ${task.name.replaceAll("/", " ")}`);
+    await takeScreenshot(page, `failed: ${task.name.replaceAll("/", " ")}`);
 });
 
 afterAll(() => browser?.close());
@@ -65,7 +65,7 @@ test("a finding is investigated, annotated and silenced with less than ten keys"
   await press("Enter");
   await page.locator(".advice").getByText("What to do").waitFor();
   await page.locator(".entries").getByText(/hook/).waitFor();
-  await takePictures(page, "incident");
+  await takeScreenshots(page, "incident");
   await page
     .getByRole("listitem")
     .filter({ hasText: "cat /etc/shadow" })
@@ -225,7 +225,7 @@ test("a rule bundle shows its changes, and an admin rolls it back", async () => 
   rules(["keygen", process.env.TIERCEL_SIGNING_KEY ?? ""]);
   // The bundles lack the default rules that the agent runs.
   const push = ["push", "-", "--remove-rules"];
-  rules([...push, "--trial=0s"], file("xmrig"));
+  rules([...push, "--canary-period=0s"], file("xmrig"));
   rules([...push, "--canary=canary=true", `--comment=${HOSTILE}`], file("minerd"));
   await page.goto("/rules");
   await page.getByRole("link", { name: "Version 2" }).click();
@@ -239,8 +239,8 @@ test("a rule bundle shows its changes, and an admin rolls it back", async () => 
   await admin.getByRole("link", { name: "Rules", exact: true }).click();
   await admin.getByRole("link", { name: "Version 2" }).click();
   await admin.getByRole("button", { name: "Roll back" }).click();
-  await admin.getByRole("button", { name: "Withdraw" }).click();
-  await admin.getByRole("row", { name: /withdrawn.*rolled back by operator/ }).waitFor();
+  await admin.getByRole("dialog").getByRole("button", { name: "Roll back" }).click();
+  await admin.getByRole("row", { name: /rolled_back.*rolled back by operator/ }).waitFor();
   await admin.context().close();
 });
 
@@ -254,7 +254,7 @@ test("a silence ends at a chosen local time, and links to its last match", async
   await tokyo.getByRole("button", { name: "Until…" }).click();
   await tokyo.getByLabel("End (Tokyo)").fill(`${day}T18:30`);
   await tokyo.getByText(/expires \w+ 18:30/).waitFor();
-  await takePictures(tokyo, "silence-until");
+  await takeScreenshots(tokyo, "silence-until");
   await tokyo.getByRole("button", { name: "Create silence" }).click();
   const row = tokyo.getByRole("row", { name: /Inventory/ });
   await row.getByTitle(`${day}T09:30:00`).waitFor();
@@ -303,7 +303,7 @@ test("a silence starts in the future, recurs, and is edited", async () => {
 test("agents have a trend and are exported", async () => {
   await page.goto("/agents/web-1");
   await page.getByRole("img", { name: /^[1-9]\d* alerts/ }).waitFor();
-  await takePictures(page, "agent");
+  await takeScreenshots(page, "agent");
   const download = page.waitForEvent("download");
   await page.getByRole("link", { name: "Export" }).click();
   expect(JSON.parse(readFileSync(await (await download).path(), "utf8")).agents).toMatchObject([
@@ -311,7 +311,7 @@ test("agents have a trend and are exported", async () => {
   ]);
 });
 
-test("an admin sees the agents of each node, and adds a node", async () => {
+test("an admin sees the agents of each member, and adds a member", async () => {
   const admin = await openPage(browser);
   await logIn(admin, "operator");
   // The link has a badge if a component is degraded, as the disk of a busy machine can be.
@@ -319,7 +319,7 @@ test("an admin sees the agents of each node, and adds a node", async () => {
     .getByRole("navigation", { name: "Pages" })
     .getByRole("link", { name: /^Cluster/ })
     .click();
-  await admin.getByRole("button", { name: "Add node" }).click();
+  await admin.getByRole("button", { name: "Add member" }).click();
   expect((await admin.locator("td:nth-last-child(2)").allInnerTexts()).sort()).toEqual([
     "0",
     "0",
@@ -329,12 +329,12 @@ test("an admin sees the agents of each node, and adds a node", async () => {
   await admin
     .getByLabel("Name in its certificate")
     .fill(await admin.locator("td").first().innerText());
-  await admin.getByLabel("Address for other nodes").fill("127.0.0.1:1");
+  await admin.getByLabel("Address for other members").fill("127.0.0.1:1");
   await admin.getByLabel("Address for agents").fill("127.0.0.1:2");
   await admin.keyboard.press("Enter");
   await admin.getByRole("dialog").getByText("already has this name").waitFor();
   expect(await violations(admin)).toEqual([]);
-  await takePictures(admin, "add-node");
+  await takeScreenshots(admin, "add-member");
   await admin.getByLabel("Name in its certificate").fill("aggregator-4");
   await admin.keyboard.press("Enter");
   await admin.getByText("shown only once").waitFor();
@@ -348,7 +348,7 @@ test("an admin gets the command with which a new host joins", async () => {
   await logIn(admin, "operator");
   await admin.getByRole("navigation", { name: "Pages" }).waitFor();
   await admin.goto("/cluster");
-  await admin.getByRole("button", { name: "Add node" }).click();
+  await admin.getByRole("button", { name: "Add member" }).click();
 
   // The members of this cluster lack the keys of the CAs, so they refuse to set up a host.
   const request = admin.waitForRequest("**/v1/cluster/members");
@@ -377,11 +377,11 @@ test("an admin gets the command with which a new host joins", async () => {
   await admin.context().close();
 });
 
-async function takePictures(window: Page, name: string): Promise<void> {
+async function takeScreenshots(window: Page, name: string): Promise<void> {
   await window.setViewportSize(PHONE);
-  await takePicture(window, `${name}-phone`);
+  await takeScreenshot(window, `${name}-phone`);
   await window.setViewportSize(DESKTOP);
-  await takePicture(window, `${name}-light`);
+  await takeScreenshot(window, `${name}-light`);
 }
 
 const PATHS = [

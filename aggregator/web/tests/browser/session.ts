@@ -40,9 +40,9 @@ export async function launch(): Promise<Browser> {
   return chromium.launch({ executablePath: environment("CHROMIUM"), args });
 }
 
-/** Writes a picture of the page, for comparison with its design. */
-export async function takePicture(page: Page, name: string): Promise<void> {
-  await page.screenshot({ path: join(environment("TIERCEL_PICTURES"), `${name}.png`) });
+/** Writes a screenshot of the page, for comparison with its design. */
+export async function takeScreenshot(page: Page, name: string): Promise<void> {
+  await page.screenshot({ path: join(environment("TIERCEL_SCREENSHOTS"), `${name}.png`) });
 }
 
 /** The timeout of one browser action. It is long, because the machine may be busy. */
@@ -150,7 +150,7 @@ export async function violations(page: Page): Promise<string[]> {
   });
 }
 
-/** Returns the WCAG violations in the dark and the light theme, and takes a picture of each. */
+/** Returns the WCAG violations in the dark and the light theme, and takes a screenshot of each. */
 export async function violationsInBothThemes(page: Page, name: string): Promise<string[]> {
   // A panel can appear before the page behind it has loaded its heading.
   await page.locator("h1").first().waitFor({ state: "attached" });
@@ -159,16 +159,16 @@ export async function violationsInBothThemes(page: Page, name: string): Promise<
   for (const colorScheme of ["dark", "light"] as const) {
     await page.emulateMedia({ colorScheme });
     found.push(...(await violations(page)));
-    await takePicture(page, `${name}-${colorScheme}`);
+    await takeScreenshot(page, `${name}-${colorScheme}`);
   }
   return found;
 }
 
-/** Checks the page in both themes and on a phone, and takes a picture of each. */
+/** Checks the page in both themes and on a phone, and takes a screenshot of each. */
 export async function checkAccessibility(page: Page, name: string): Promise<void> {
   expect(await violationsInBothThemes(page, name)).toEqual([]);
   await page.setViewportSize(PHONE);
   expect(await violations(page)).toEqual([]);
-  await takePicture(page, `${name}-phone`);
+  await takeScreenshot(page, `${name}-phone`);
   await page.setViewportSize(DESKTOP);
 }

@@ -103,7 +103,7 @@ async function sameName() {
     .filter((user) => user.oidc?.name === "kim")
     .map((user) => [user.oidc.subject, user.name]);
   assert.deepEqual(Object.fromEntries(subjects), { 1: first.name, 2: second.name });
-  const { entries } = await first.call("GET", `/audit?by=${second.name}`);
+  const { entries } = await first.call("GET", `/audit?author=${second.name}`);
   assert.deepEqual(
     entries.map((entry) => entry.action),
     ["create token", "log in"],

@@ -15,11 +15,11 @@ const RAFT_PORT: u16 = 5051;
 pub(crate) struct AddArguments {
     /// DNS name or IP address of the new host. With --raft, the name in its certificate.
     host: String,
-    /// Address for other members, of a node that has its certificate and its configuration already.
+    /// Address for other members, of an aggregator that has its certificate and its configuration already.
     /// Only the join token is printed then.
     #[arg(long, value_name = "HOST:PORT", requires = "ingest")]
     raft: Option<String>,
-    /// Address of that node for agents.
+    /// Address of that aggregator for agents.
     #[arg(long, value_name = "HOST:PORT", requires = "raft")]
     ingest: Option<String>,
 }

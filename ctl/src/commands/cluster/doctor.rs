@@ -1,6 +1,6 @@
 //! `cluster doctor`.
 
-use tiercel_rest::{HealthReport, NodeHealth};
+use tiercel_rest::{HealthReport, MemberHealth};
 
 use crate::client::Client;
 use crate::output::{Output, optional};
@@ -23,12 +23,12 @@ pub(super) async fn check(client: &Client, output: &mut Output) -> anyhow::Resul
 }
 
 fn details(report: &HealthReport) -> Vec<String> {
-    let mut lines = table(&report.nodes).lines();
+    let mut lines = table(&report.members).lines();
     lines.push(String::new());
     if report.voters > 0 {
         lines.push(format!(
             "quorum: any {} of the {} voters",
-            report.majority, report.voters
+            report.quorum, report.voters
         ));
     }
 
@@ -41,9 +41,9 @@ fn details(report: &HealthReport) -> Vec<String> {
     lines
 }
 
-fn table(nodes: &[NodeHealth]) -> Table {
+fn table(members: &[MemberHealth]) -> Table {
     let mut table = Table::new(&[
-        "NODE",
+        "MEMBER",
         "NAME",
         "VOTER",
         "ROUND TRIP",
@@ -53,31 +53,31 @@ fn table(nodes: &[NodeHealth]) -> Table {
         "VERSION",
     ]);
 
-    for node in nodes {
-        let round_trip = if node.reachable {
-            milliseconds(node.round_trip_us)
+    for member in members {
+        let round_trip = if member.reachable {
+            milliseconds(member.round_trip_us)
         } else {
             "unreachable".to_owned()
         };
-        let skew = node
+        let skew = member
             .reachable
-            .then(|| format!("{:+} ms", node.clock_skew_ms));
-        let fsync_p50 = optional(node.log_write_p50_us.map(milliseconds));
-        let fsync_p99 = optional(node.log_write_p99_us.map(milliseconds));
-        let expiration_date = node
-            .certificate_ends_at
+            .then(|| format!("{:+} ms", member.clock_skew_ms));
+        let fsync_p50 = optional(member.log_write_p50_us.map(milliseconds));
+        let fsync_p99 = optional(member.log_write_p99_us.map(milliseconds));
+        let expiration_date = member
+            .certificate_expires_at
             .as_deref()
             .and_then(|time| time.split('T').next());
 
         table.row(&[
-            &node.id.to_string(),
-            &optional(node.name.as_ref()),
-            if node.voter { "yes" } else { "no" },
+            &member.id.to_string(),
+            &optional(member.name.as_ref()),
+            if member.voter { "yes" } else { "no" },
             &round_trip,
             &optional(skew),
             &format!("{fsync_p50} / {fsync_p99}"),
             &optional(expiration_date),
-            &optional(node.version.as_ref()),
+            &optional(member.version.as_ref()),
         ]);
     }
     table
@@ -94,18 +94,18 @@ mod tests {
 
     use super::*;
 
-    /// The report has a healthy node, and an unreachable one of which little is known. Times in
+    /// The report has a healthy member, and an unreachable one of which little is known. Times in
     /// microseconds are shown in milliseconds, and unknown values as `-`.
     #[test]
     fn report_shows_members_and_warnings() {
         let report = serde_json::from_value(json!({
-            "nodes": [
+            "members": [
                 {"id": 1, "name": "one", "voter": true, "reachable": true, "round_trip_us": 1200, "clock_skew_ms": -3,
-                 "log_write_p50_us": 900, "log_write_p99_us": 15_000, "certificate_ends_at": "2027-01-02T03:04:05Z",
+                 "log_write_p50_us": 900, "log_write_p99_us": 15_000, "certificate_expires_at": "2027-01-02T03:04:05Z",
                  "version": "0.1.0"},
                 {"id": 2, "voter": true, "reachable": false, "round_trip_us": 1_000_000, "clock_skew_ms": 0},
             ],
-            "voters": 2, "majority": 2, "warnings": ["node 2 is unreachable: connection refused"],
+            "voters": 2, "quorum": 2, "warnings": ["node 2 is unreachable: connection refused"],
         }))
         .unwrap();
 
@@ -114,11 +114,11 @@ mod tests {
         let lines = details(&report);
         assert_eq!(
             lines[1],
-            "1     one   yes    1.2 ms       -3 ms       0.9 ms / 15.0 ms  2027-01-02   0.1.0"
+            "1       one   yes    1.2 ms       -3 ms       0.9 ms / 15.0 ms  2027-01-02   0.1.0"
         );
         assert_eq!(
             lines[2],
-            "2     -     yes    unreachable  -           - / -             -            -"
+            "2       -     yes    unreachable  -           - / -             -            -"
         );
         assert_eq!(
             lines[4..],

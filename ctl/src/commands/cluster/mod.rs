@@ -43,14 +43,14 @@ pub(crate) enum ClusterCommand {
     /// Make a learner a voter.
     Promote {
         /// Name or ID.
-        node: String,
+        member: String,
         #[command(flatten)]
         change: ChangeArguments,
     },
     /// Remove a member permanently, or revoke a join token.
     Remove {
         /// Name or ID.
-        node: String,
+        member: String,
         /// Remove the member even if too few others are reachable. The cluster may lose its quorum.
         #[arg(long)]
         force: bool,
@@ -58,9 +58,9 @@ pub(crate) enum ClusterCommand {
     /// Replace a voter with a learner in one step.
     Replace {
         /// Name or ID of the member to remove.
-        node: String,
+        member: String,
         /// Name or ID of the learner.
-        #[arg(long, value_name = "NODE")]
+        #[arg(long, value_name = "MEMBER")]
         with: String,
         #[command(flatten)]
         change: ChangeArguments,
@@ -68,7 +68,7 @@ pub(crate) enum ClusterCommand {
     /// Change the addresses of a member. It keeps its ID, data and vote.
     Update {
         /// Name or ID.
-        node: String,
+        member: String,
         /// New address for other members.
         #[arg(long, value_name = "HOST:PORT")]
         raft: String,
@@ -83,7 +83,7 @@ pub(crate) enum ClusterCommand {
     /// Transfer leadership to another voter.
     TransferLeadership {
         /// Name or ID [default: the voter with the most recent log].
-        node: Option<String>,
+        member: Option<String>,
     },
     /// Enable the features of the new version after all members have been upgraded. Prevents a
     /// downgrade.
@@ -91,13 +91,13 @@ pub(crate) enum ClusterCommand {
     /// Confirm that the clocks of the members are right after a jump or an outage. The cluster then
     /// follows them at once, and deletes what is older than its retention.
     ConfirmTime,
-    /// Write a snapshot on the connected node, so that it can truncate its log.
+    /// Write a snapshot on the connected member, so that it can truncate its log.
     Snapshot,
     /// Back up the replicated state to a file and verify it.
     Backup {
         /// New file; existing files are not overwritten.
         file: PathBuf,
-        /// Back up the state of the connected node without a quorum. Recent changes may be missing.
+        /// Back up the state of the connected member without a quorum. Recent changes may be missing.
         #[arg(long)]
         stale: bool,
     },
@@ -113,7 +113,7 @@ pub(crate) enum ClusterCommand {
     Audit {
         /// Only changes by this user, certificate or token.
         #[arg(long, value_name = "NAME")]
-        by: Option<String>,
+        author: Option<String>,
         /// Only changes since an RFC 3339 time, or an age such as 15m or 7days.
         #[arg(long, value_name = "TIME")]
         since: Option<String>,
@@ -153,8 +153,8 @@ pub(crate) async fn run(
         // These commands print their own results.
         ClusterCommand::Add(arguments) => return add::add(client, arguments, output).await,
         ClusterCommand::Status => return status::status(client, output).await,
-        ClusterCommand::Audit { by, since } => {
-            return audit(client, by.as_deref(), since.as_deref(), output).await;
+        ClusterCommand::Audit { author, since } => {
+            return audit(client, author.as_deref(), since.as_deref(), output).await;
         }
         ClusterCommand::Doctor => return doctor::check(client, output).await,
         ClusterCommand::Wait { timeout } => return wait::wait(client, *timeout, output).await,
@@ -181,34 +181,38 @@ pub(crate) async fn run(
             let path = "/api/v1/cluster/finalize-upgrade";
             client.post(path, &Empty {}).await?
         }
-        ClusterCommand::Promote { node, change } => {
-            let path = member_path(client, node).await? + "/promote";
+        ClusterCommand::Promote { member, change } => {
+            let path = member_path(client, member).await? + "/promote";
             let body = Force {
                 force: change.force,
             };
             retry(client, change, &path, &body).await?
         }
-        ClusterCommand::Replace { node, with, change } => {
-            let path = member_path(client, node).await? + "/replace";
+        ClusterCommand::Replace {
+            member,
+            with,
+            change,
+        } => {
+            let path = member_path(client, member).await? + "/replace";
             let body = Replacement {
-                with: node_id(client, with).await?,
+                with: member_id(client, with).await?,
                 force: change.force,
             };
             retry(client, change, &path, &body).await?
         }
-        ClusterCommand::Remove { node, force } => {
-            let path = member_path(client, node).await?;
+        ClusterCommand::Remove { member, force } => {
+            let path = member_path(client, member).await?;
             client
                 .delete(&path, &[("force", force.to_string())])
                 .await?
         }
         ClusterCommand::Update {
-            node,
+            member,
             raft,
             ingest,
             force,
         } => {
-            let path = member_path(client, node).await? + "/addresses";
+            let path = member_path(client, member).await? + "/addresses";
             let body = Addresses {
                 raft: raft.clone(),
                 ingest: ingest.clone(),
@@ -216,9 +220,9 @@ pub(crate) async fn run(
             };
             client.post(&path, &body).await?
         }
-        ClusterCommand::TransferLeadership { node } => {
-            let to = match node {
-                Some(node) => Some(node_id(client, node).await?),
+        ClusterCommand::TransferLeadership { member } => {
+            let to = match member {
+                Some(member) => Some(member_id(client, member).await?),
                 None => None,
             };
             let path = "/api/v1/cluster/transfer-leadership";
@@ -228,29 +232,35 @@ pub(crate) async fn run(
     output.document(&response, |response| vec![response.message.clone()])
 }
 
-/// Returns the path in the API of a node given by ID or name.
-async fn member_path(client: &Client, node: &str) -> anyhow::Result<String> {
-    Ok(format!("{MEMBERS}/{}", node_id(client, node).await?))
+/// Returns the path in the API of a member given by ID or name.
+async fn member_path(client: &Client, member: &str) -> anyhow::Result<String> {
+    Ok(format!("{MEMBERS}/{}", member_id(client, member).await?))
 }
 
-/// Returns the ID of a node given by ID or name.
-async fn node_id(client: &Client, node: &str) -> anyhow::Result<u64> {
-    match node.parse() {
+/// Returns the ID of a member given by ID or name.
+async fn member_id(client: &Client, member: &str) -> anyhow::Result<u64> {
+    match member.parse() {
         Ok(id) => Ok(id),
-        Err(_) => find(&client.get("/api/v1/status", &[]).await?, node),
+        Err(_) => find(&client.get("/api/v1/status", &[]).await?, member),
     }
 }
 
 /// Returns the ID of the member with this name, which may not have joined yet.
 fn find(status: &Status, name: &str) -> anyhow::Result<u64> {
-    let members = status.members.iter().map(|node| (node.id, &node.name));
-    let joining = status.joining.iter().map(|node| (node.id, &node.name));
-    let nodes: Vec<_> = members.chain(joining).collect();
-    if let Some((id, _)) = nodes.iter().find(|(_, known)| *known == name) {
+    let members = status
+        .members
+        .iter()
+        .map(|member| (member.id, &member.name));
+    let joining = status
+        .joining
+        .iter()
+        .map(|member| (member.id, &member.name));
+    let all: Vec<_> = members.chain(joining).collect();
+    if let Some((id, _)) = all.iter().find(|(_, known)| *known == name) {
         return Ok(*id);
     }
 
-    let names: Vec<&str> = nodes.iter().map(|(_, name)| name.as_str()).collect();
+    let names: Vec<&str> = all.iter().map(|(_, name)| name.as_str()).collect();
     bail!(
         "unknown node `{name}`: expected an ID or one of {}",
         names.join(", ")
@@ -287,11 +297,11 @@ async fn retry(
 
 async fn audit(
     client: &Client,
-    by: Option<&str>,
+    author: Option<&str>,
     since: Option<&str>,
     output: &mut Output,
 ) -> anyhow::Result<()> {
-    let filters = query(&[("by", by), ("since", since)]);
+    let filters = query(&[("author", author), ("since", since)]);
     let log: AuditLog = client.get("/api/v1/audit", &filters).await?;
     output.list(&log.entries, audit_table, "no entries")
 }

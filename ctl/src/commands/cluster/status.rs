@@ -6,14 +6,14 @@ use crate::client::Client;
 use crate::output::{Output, optional};
 use crate::table::Table;
 
-/// Shows the cluster as seen by the connected node.
+/// Shows the cluster as seen by the connected member.
 pub(super) async fn status(client: &Client, output: &mut Output) -> anyhow::Result<()> {
     let status: Status = client.get("/api/v1/status", &[]).await?;
     output.document(&status, details)
 }
 
 fn details(status: &Status) -> Vec<String> {
-    let mut lines = node(status).lines();
+    let mut lines = local_member(status).lines();
     lines.push(String::new());
     lines.extend(members(status).lines());
     lines.push(String::new());
@@ -25,9 +25,9 @@ fn details(status: &Status) -> Vec<String> {
     lines
 }
 
-/// Describes the connected node. The first pair of label and value takes the place of the table's
+/// Describes the connected member. The first pair of label and value takes the place of the table's
 /// heading.
-fn node(status: &Status) -> Table {
+fn local_member(status: &Status) -> Table {
     let applied = optional(status.applied_index);
     let last_index = optional(status.last_log_index);
     let ready = match &status.not_ready {
@@ -41,9 +41,9 @@ fn node(status: &Status) -> Table {
         stored.push_str(&format!("; {} alerts are missing", history.missing));
     }
 
-    let node = &status.node;
-    let mut table = Table::new(&["NODE", &format!("{} (node {})", node.name, node.id)]);
-    table.row(&["VERSION", &node.version]);
+    let member = &status.member;
+    let mut table = Table::new(&["MEMBER", &format!("{} (ID {})", member.name, member.id)]);
+    table.row(&["VERSION", &member.version]);
     table.row(&["CLUSTER", &optional(status.cluster_id.as_ref())]);
     table.row(&["ROLE", status.role.as_str()]);
     table.row(&["LEADER", &optional(status.leader)]);
@@ -138,7 +138,7 @@ mod tests {
     #[test]
     fn status_shows_members_and_counters() {
         let status = from_value(json!({
-            "node": {"id": 1, "name": "aggregator-1", "version": "0.1.0"}, "cluster_id": null, "role": "follower",
+            "member": {"id": 1, "name": "aggregator-1", "version": "0.1.0"}, "cluster_id": null, "role": "follower",
             "leader": 2, "term": 3, "applied_index": 41, "last_log_index": 42, "snapshot_index": null,
             "not_ready": "the cluster has no leader", "history": {"alerts": 7, "bytes": 700},
             "joining": [{"id": 4, "name": "four", "raft": "d:5051", "ingest": "d:5050"}],
@@ -152,11 +152,11 @@ mod tests {
         }))
         .unwrap();
 
-        // These are samples from each table: three lines about the node, a member and a joining
-        // node (ID, name, role, match index, addresses), four counters, and the rejected alert.
+        // These are samples from each table: three lines about the connected member, a member and a joining
+        // member (ID, name, role, match index, addresses), four counters, and the rejected alert.
         let details = details(&status).join("\n");
         for line in [
-            "NODE      aggregator-1 (node 1)",
+            "MEMBER    aggregator-1 (ID 1)",
             "APPLIED   41 of 42",
             "READY     no: the cluster has no leader",
             "2       two   leader   40           a:5051  a:5050",

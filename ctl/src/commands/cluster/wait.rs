@@ -62,12 +62,12 @@ fn not_ready(status: &Status, report: &HealthReport) -> Option<String> {
     }
 
     let newest = report
-        .nodes
+        .members
         .iter()
         .filter_map(|node| node.applied_index)
         .max()
         .unwrap_or_default();
-    report.nodes.iter().find_map(|node| {
+    report.members.iter().find_map(|node| {
         let lag = newest - node.applied_index.unwrap_or_default();
         if !node.reachable {
             Some(format!("node {} is unreachable", node.id))
@@ -87,14 +87,14 @@ fn summary(status: &Status) -> String {
         .collect();
     let leader = status.leader.unwrap_or_default();
     format!(
-        "all members are reachable and up to date: {}; leader: node {leader}",
+        "all members are reachable and up to date: {}; leader: member {leader}",
         names.join(", ")
     )
 }
 
 #[cfg(test)]
 mod tests {
-    use tiercel_rest::NodeHealth;
+    use tiercel_rest::MemberHealth;
 
     use super::*;
 
@@ -102,7 +102,7 @@ mod tests {
     /// A member may lag by at most `LAG_ENTRIES_MAX` log entries, which is 1,000.
     #[test]
     fn every_member_must_be_reachable_and_up_to_date() {
-        let node = |id, applied| NodeHealth {
+        let node = |id, applied| MemberHealth {
             id,
             reachable: true,
             applied_index: Some(applied),
@@ -111,12 +111,12 @@ mod tests {
 
         // Node 1 has applied 5,000 log entries. The cases differ in the state of node 3.
         let report = |third| HealthReport {
-            nodes: vec![node(1, 5_000), third],
+            members: vec![node(1, 5_000), third],
             ..Default::default()
         };
         let up_to_date = report(node(3, 5_000));
         let lagging = report(node(3, 5_000 - LAG_ENTRIES_MAX - 1));
-        let unreachable = report(NodeHealth {
+        let unreachable = report(MemberHealth {
             reachable: false,
             ..node(3, 0)
         });

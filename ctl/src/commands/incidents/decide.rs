@@ -6,8 +6,8 @@ use anyhow::{Context as _, bail, ensure};
 use clap::Args;
 use tiercel_cli::escape_controls;
 use tiercel_rest::{
-    Classification, Decided, DecisionAction, Incident, IncidentStatus, Incidents, MissingHost,
-    NO_END, NewDecision, NewSilence, NewSilenceProposal, SeenIncident, SilenceAdded,
+    Classification, DecisionAction, DecisionResult, Incident, IncidentStatus, Incidents,
+    MissingHost, NO_END, NewDecision, NewSilence, NewSilenceProposal, SeenIncident, SilenceAdded,
     SilenceProposal,
 };
 
@@ -26,12 +26,12 @@ const CHECKED_MAX: usize = 10;
 pub(crate) struct DecisionArguments {
     /// IDs, as shown by `incidents list`. With ID@REVISION, as shown by `incidents show`, the
     /// decision does not cover findings that have arrived since.
-    #[arg(value_name = "ID", value_parser = parse_seen, required_unless_present = "row", conflicts_with = "row")]
+    #[arg(value_name = "ID", value_parser = parse_seen, required_unless_present = "group", conflicts_with = "group")]
     incidents: Vec<SeenIncident>,
 
-    /// Decide about the incidents of this row, as shown by `incidents queue`.
+    /// Decide about the incidents of this group, as shown by `incidents queue`.
     #[arg(long, value_name = "KEY")]
-    row: Option<String>,
+    group: Option<String>,
 
     /// Note for the log of each incident.
     #[arg(long, short, default_value = "")]
@@ -99,8 +99,8 @@ impl DecisionArguments {
         client: &Client,
         action: DecisionAction,
     ) -> anyhow::Result<NewDecision> {
-        let incidents = match &self.row {
-            Some(row) => incidents_of_row(client, row, &action).await?,
+        let incidents = match &self.group {
+            Some(group) => incidents_of_group(client, group, &action).await?,
             None => self.incidents.clone(),
         };
         Ok(NewDecision {
@@ -112,10 +112,10 @@ impl DecisionArguments {
     }
 }
 
-/// Returns the incidents that a row of the queue has now, and that the action applies to.
-async fn incidents_of_row(
+/// Returns the incidents that an incident group has now, and that the action applies to.
+async fn incidents_of_group(
     client: &Client,
-    row: &str,
+    group: &str,
     action: &DecisionAction,
 ) -> anyhow::Result<Vec<SeenIncident>> {
     let status = if *action == DecisionAction::Acknowledge {
@@ -126,12 +126,12 @@ async fn incidents_of_row(
         "open,acknowledged"
     };
     ensure!(
-        !row.trim().is_empty(),
-        "--row is empty; `tiercelctl incidents queue` shows the keys"
+        !group.trim().is_empty(),
+        "--group is empty; `tiercelctl incidents queue` shows the keys"
     );
 
     let query = [
-        ("row", row.trim().to_owned()),
+        ("group", group.trim().to_owned()),
         ("status", status.to_owned()),
         ("sort", "priority".to_owned()),
         ("limit", DECIDED_MAX.to_string()),
@@ -139,12 +139,14 @@ async fn incidents_of_row(
     let page: Incidents = client.get(INCIDENTS, &query).await?;
     if page.incidents.is_empty() {
         let status = status.replace(',', " or ");
-        bail!("row {row} has no {status} incident; `tiercelctl incidents queue` shows the rows");
+        bail!(
+            "group {group} has no {status} incident; `tiercelctl incidents queue` shows the groups"
+        );
     }
     if page.total > page.incidents.len() {
         let rest = page.total - page.incidents.len();
         warn(&[format!(
-            "the row has {rest} more incidents; repeat the command for them"
+            "the group has {rest} more incidents; repeat the command for them"
         )]);
     }
 
@@ -161,7 +163,7 @@ pub(super) async fn send(
     decision: &NewDecision,
     output: &mut Output,
 ) -> anyhow::Result<()> {
-    let decided: Decided = client
+    let decided: DecisionResult = client
         .post(&format!("{INCIDENTS}/decisions"), decision)
         .await?;
     output.document(&decided, |decided| {
@@ -184,7 +186,7 @@ async fn warn_of_running_processes(client: &Client, decision: &NewDecision) {
         };
         // If not all alerts are known, any process may have alerted.
         let processes = running.processes.iter();
-        for process in processes.filter(|it| it.alerted || !running.knows_all_alerts) {
+        for process in processes.filter(|it| it.alerted || !running.alerts_complete) {
             warn(&[format!("still running: {}", activity::describe(process))]);
         }
         for MissingHost { hostname, reason } in &running.missing {

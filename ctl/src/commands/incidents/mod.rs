@@ -5,7 +5,7 @@ mod decide;
 mod respond;
 
 use clap::{Args, Subcommand};
-use tiercel_rest::{DecisionAction, Incident, IncidentDetails, Incidents, Queue, QueueRow};
+use tiercel_rest::{DecisionAction, Incident, IncidentDetails, IncidentGroup, Incidents, Queue};
 
 use self::decide::{DecisionArguments, ResolveArguments};
 use crate::client::{Client, query};
@@ -19,7 +19,7 @@ const INCOMPLETE: &str = "a part of the history was not searched; narrow --condi
 #[derive(Debug, Subcommand)]
 pub(crate) enum IncidentsCommand {
     /// Show what needs a decision, the most urgent first. The same activity on several hosts is one
-    /// row.
+    /// group.
     Queue(QueueArguments),
     /// List present and past incidents, the latest first.
     List(ListArguments),
@@ -62,7 +62,7 @@ pub(crate) struct QueueArguments {
     /// Only incidents with an alert that matches this condition, such as 'hostname = web-3'.
     #[arg(long)]
     condition: Option<String>,
-    /// Maximum number of open rows, and of acknowledged rows, up to 1,000.
+    /// Maximum number of open groups, and of acknowledged groups, up to 1,000.
     #[arg(long, default_value_t = 50)]
     limit: u32,
 }
@@ -78,9 +78,9 @@ pub(crate) struct ListArguments {
     /// Only incidents with this assignee.
     #[arg(long, value_name = "NAME")]
     assignee: Option<String>,
-    /// Only incidents of this row, as shown by `incidents queue`.
+    /// Only incidents of this group, as shown by `incidents queue`.
     #[arg(long, value_name = "KEY")]
-    row: Option<String>,
+    group: Option<String>,
     /// Only incidents with an alert that matches this condition, such as 'origin.address =
     /// 192.0.2.7'.
     #[arg(long)]
@@ -167,17 +167,17 @@ async fn queue(
         warn(&[INCOMPLETE.to_owned()]);
     }
 
-    output.list(&queue.rows, queue_table, "nothing needs a decision")?;
-    let total = queue.open.rows + queue.acknowledged.rows;
-    if !output.is_data() && total > queue.rows.len() {
-        output.line(&format!("{} of {total} rows", queue.rows.len()))?;
+    output.list(&queue.groups, queue_table, "nothing needs a decision")?;
+    let total = queue.open.groups + queue.acknowledged.groups;
+    if !output.is_data() && total > queue.groups.len() {
+        output.line(&format!("{} of {total} groups", queue.groups.len()))?;
     }
     Ok(())
 }
 
-fn queue_table(rows: &[QueueRow]) -> Table {
+fn queue_table(groups: &[IncidentGroup]) -> Table {
     let mut table = Table::new(&[
-        "ROW",
+        "GROUP",
         "PRIORITY",
         "STATUS",
         "LAST SEEN",
@@ -187,39 +187,42 @@ fn queue_table(rows: &[QueueRow]) -> Table {
     ])
     .with_wide(&["ASSIGNEES", "FIRST INCIDENT", "ACTIVITY"]);
 
-    for row in rows {
+    for group in groups {
         table.row(&[
-            &row.key,
-            row.priority.as_str(),
-            row.status.as_str(),
-            &row.last_seen,
-            &row.total.to_string(),
-            &row.name,
-            &rules_of_row(row),
-            &row.assignees.join(", "),
-            &optional(row.incidents.first().map(|incident| &incident.id)),
-            &row.activity,
+            &group.key,
+            group.priority.as_str(),
+            group.status.as_str(),
+            &group.last_seen,
+            &group.total.to_string(),
+            &group.name,
+            &rules_of_group(group),
+            &group.assignees.join(", "),
+            &optional(group.incidents.first().map(|incident| &incident.id)),
+            &group.activity,
         ]);
     }
     table
 }
 
-/// Lists the rules of a row, and says so if only some of its incidents have a rule.
-fn rules_of_row(row: &QueueRow) -> String {
+/// Lists the rules of a group, and says so if only some of its incidents have a rule.
+fn rules_of_group(group: &IncidentGroup) -> String {
     let mut texts = Vec::new();
-    for rule in &row.rules {
-        if rule.incidents < row.total {
+    for rule in &group.rules {
+        if rule.incidents < group.total {
             texts.push(format!(
                 "{} (only {} of {})",
-                rule.name, rule.incidents, row.total
+                rule.name, rule.incidents, group.total
             ));
         } else {
             texts.push(rule.name.clone());
         }
     }
 
-    if row.rules_total > row.rules.len() {
-        texts.push(format!("and {} more", row.rules_total - row.rules.len()));
+    if group.rules_total > group.rules.len() {
+        texts.push(format!(
+            "and {} more",
+            group.rules_total - group.rules.len()
+        ));
     }
     texts.join(", ")
 }
@@ -233,7 +236,7 @@ async fn list(
         ("status", Some(&arguments.status.join(","))),
         ("classification", arguments.classification.as_deref()),
         ("assignee", arguments.assignee.as_deref()),
-        ("row", arguments.row.as_deref()),
+        ("group", arguments.group.as_deref()),
         ("condition", arguments.condition.as_deref()),
         ("since", arguments.since.as_deref()),
         ("until", arguments.until.as_deref()),
@@ -267,7 +270,7 @@ fn table(incidents: &[Incident]) -> Table {
         "FINDINGS",
         "ORIGIN",
     ])
-    .with_wide(&["FIRST SEEN", "ALERTS", "TACTICS", "REVISION", "ROW"]);
+    .with_wide(&["FIRST SEEN", "ALERTS", "TACTICS", "REVISION", "GROUP"]);
 
     for incident in incidents {
         table.row(&[
@@ -283,7 +286,7 @@ fn table(incidents: &[Incident]) -> Table {
             &incident.alerts.to_string(),
             &incident.tactics.len().to_string(),
             &incident.revision.to_string(),
-            &incident.row,
+            &incident.group,
         ]);
     }
     table
@@ -467,13 +470,13 @@ mod tests {
     }
 
     #[test]
-    fn row_says_which_rules_only_some_incidents_have() {
-        let row = from_value(json!({
+    fn group_says_which_rules_only_some_incidents_have() {
+        let group = from_value(json!({
             "total": 12, "rules_total": 3,
             "rules": [{"name": "Read", "incidents": 12}, {"name": "Miner", "incidents": 1}],
         }));
         assert_eq!(
-            rules_of_row(&row.unwrap()),
+            rules_of_group(&group.unwrap()),
             "Read, Miner (only 1 of 12), and 1 more"
         );
     }

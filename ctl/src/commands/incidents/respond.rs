@@ -4,8 +4,8 @@ use anyhow::{Context as _, bail};
 use clap::Args;
 use clap::builder::PossibleValuesParser;
 use tiercel_rest::{
-    NewResponse, NewUndo, ResponseAction, ResponseOutcome, ResponseResult, ResponseTarget,
-    RunningProcesses,
+    NewResponse, ResponseAction, ResponseOutcome, ResponseResult, ResponseTarget, RunningProcesses,
+    UndoRequest,
 };
 
 use super::Selection;
@@ -108,7 +108,7 @@ pub(super) async fn undo(
         })
         .context("no active action of the incident has this ID; `incidents show` lists them")?;
 
-    let request = NewUndo {
+    let request = UndoRequest {
         hostname: host.hostname,
         id: arguments.action.clone(),
         reason: arguments.reason.clone(),
@@ -146,7 +146,7 @@ fn describe(decided: &ResponseResult) -> Vec<String> {
     if unlisted > 0 {
         lines.push(format!("  and {unlisted} more"));
     }
-    lines.extend(decided.caveat.clone());
+    lines.extend(decided.warning.clone());
     lines
 }
 

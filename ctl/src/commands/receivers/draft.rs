@@ -45,7 +45,7 @@ impl Draft {
             text: yaml(&self.config)?,
             file: "the new configuration".to_owned(),
             dry_run: false,
-            based_on: Some(version),
+            base_version: Some(version),
         };
         let change: ConfigChange = client.post(CONFIG, &new).await?;
         warn(&change.warnings);

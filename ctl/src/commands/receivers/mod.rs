@@ -25,7 +25,7 @@ pub(crate) enum ReceiverCommand {
     },
     /// List receivers with their pending and delivered notifications.
     List,
-    /// Send a test notification from the connected node, and show the response.
+    /// Send a test notification from the connected member, and show the response.
     Test {
         /// Name of the receiver.
         name: String,
@@ -61,14 +61,14 @@ async fn test(client: &Client, name: &str, output: &mut Output) -> anyhow::Resul
     }
 
     let ReceiverTest {
-        node,
+        member,
         duration_ms,
         reference,
         error,
         ..
     } = &result;
     if let Some(error) = error {
-        bail!("{node} failed to deliver the test notification after {duration_ms} ms: {error}");
+        bail!("{member} failed to deliver the test notification after {duration_ms} ms: {error}");
     }
     if !output.is_data() {
         // The reference is the receiver's own ID for the message, if it has returned one.
@@ -77,7 +77,7 @@ async fn test(client: &Client, name: &str, output: &mut Output) -> anyhow::Resul
             .map(|reference| format!(", as {reference}"))
             .unwrap_or_default();
         output.line(&format!(
-            "{node} delivered a test notification in {duration_ms} ms{reference}"
+            "{member} delivered a test notification in {duration_ms} ms{reference}"
         ))?;
     }
     Ok(())

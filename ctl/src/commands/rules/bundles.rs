@@ -1,4 +1,4 @@
-//! `rules keygen`, `push`, `status`, `diff`, `release` and `rollback`.
+//! `rules keygen`, `push`, `status`, `diff`, `promote` and `rollback`.
 
 use std::fs::OpenOptions;
 use std::io::Write as _;
@@ -28,7 +28,7 @@ const BUNDLES: &str = "/api/v1/rule-bundles";
 /// Pause between the requests of `--wait`.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
-/// How long `--wait` waits in addition to the trials on the canary nodes and on the others.
+/// How long `--wait` waits in addition to the canary periods on the canary nodes and on the others.
 const WAIT_MARGIN: Duration = Duration::from_secs(300);
 
 #[derive(Debug, Args)]
@@ -56,13 +56,13 @@ pub(crate) struct PushArguments {
     #[arg(long, value_delimiter = ',', value_name = "MATCHERS")]
     selector: Vec<String>,
 
-    /// Labels of the nodes that must pass the trial before the others get the bundle.
+    /// Labels of the nodes that must pass the canary period before the others get the bundle.
     #[arg(long, value_delimiter = ',', value_name = "MATCHERS")]
     canary: Vec<String>,
 
-    /// How long each agent checks the limits; `0s` disables the trial.
+    /// How long each agent checks the limits; `0s` disables the canary period.
     #[arg(long, default_value = "5m", value_parser = humantime::parse_duration, value_name = "DURATION")]
-    trial: Duration,
+    canary_period: Duration,
 
     /// Limit for additional alerts of one rule on one node in a minute.
     #[arg(long, default_value_t = 100, value_name = "NUMBER")]
@@ -84,7 +84,7 @@ pub(crate) struct PushArguments {
     #[arg(long)]
     dry_run: bool,
 
-    /// Wait until the rollout ends, and fail if the bundle is withdrawn.
+    /// Wait until the rollout ends, and fail if the bundle is rolled back.
     #[arg(long, conflicts_with = "dry_run")]
     wait: bool,
 
@@ -135,7 +135,7 @@ pub(super) async fn push(
         selector: arguments.selector.clone(),
         canary: arguments.canary.clone(),
         builtin: arguments.builtin,
-        trial_seconds: arguments.trial.as_secs(),
+        canary_period_seconds: arguments.canary_period.as_secs(),
         max_alerts: arguments.max_alerts,
         max_cpu_percent: arguments.max_cpu,
         ..Bundle::default()
@@ -153,9 +153,14 @@ pub(super) async fn push(
     output.document(&added, |added| lines(&describe(added, arguments.dry_run)))?;
 
     if arguments.wait {
-        // There is one trial on the canary nodes, and one on the other nodes.
-        let trials = arguments.trial.saturating_mul(2);
-        wait(client, added.version, trials.saturating_add(WAIT_MARGIN)).await?;
+        // There is one canary period on the canary nodes, and one on the other nodes.
+        let canary_periods = arguments.canary_period.saturating_mul(2);
+        wait(
+            client,
+            added.version,
+            canary_periods.saturating_add(WAIT_MARGIN),
+        )
+        .await?;
     }
     Ok(())
 }
@@ -166,7 +171,7 @@ pub(super) async fn status(client: &Client, output: &mut Output) -> anyhow::Resu
     output.list(&bundles, table, "no rule bundles")?;
 
     for bundle in &bundles {
-        if bundle.state == RolloutState::Withdrawn {
+        if bundle.state == RolloutState::RolledBack {
             continue;
         }
         let version = bundle.version;
@@ -185,19 +190,19 @@ pub(super) async fn diff(client: &Client, version: u64, output: &mut Output) -> 
     output.document(&found, |found| lines(&found.diff))
 }
 
-/// Releases a bundle to all nodes of its pool.
-pub(super) async fn release(
+/// Promotes a bundle to all nodes of its pool.
+pub(super) async fn promote(
     client: &Client,
     version: u64,
     output: &mut Output,
 ) -> anyhow::Result<()> {
     let done: Empty = client
-        .post(&format!("{BUNDLES}/{version}/release"), &Empty {})
+        .post(&format!("{BUNDLES}/{version}/promote"), &Empty {})
         .await?;
-    output.document(&done, |_| vec![format!("released version {version}")])
+    output.document(&done, |_| vec![format!("promoted version {version}")])
 }
 
-/// Withdraws a bundle, or all bundles of its pool.
+/// Rolls back a bundle, or all bundles of its pool.
 pub(super) async fn rollback(
     client: &Client,
     version: u64,
@@ -213,7 +218,7 @@ pub(super) async fn rollback(
         ""
     };
     output.document(&done, |_| {
-        vec![format!("withdrew version {version}{others}")]
+        vec![format!("rolled back version {version}{others}")]
     })
 }
 
@@ -251,7 +256,7 @@ fn describe(added: &RuleBundleAdded, dry_run: bool) -> String {
 /// continues while the cluster elects a new leader.
 async fn wait(client: &Client, version: u64, timeout: Duration) -> anyhow::Result<()> {
     message(&format!(
-        "waiting up to {} until the agents have loaded version {version} and passed its trial; \
+        "waiting up to {} until the agents have loaded version {version} and passed its canary period; \
          only agents with the key in `rules.public_keys` load it",
         humantime::format_duration(timeout)
     ));
@@ -270,20 +275,20 @@ async fn wait(client: &Client, version: u64, timeout: Duration) -> anyhow::Resul
 
         let RuleBundle {
             state,
-            remark,
+            message: details,
             agents,
             ..
         } = &bundle;
         ensure!(
-            *state != RolloutState::Withdrawn,
-            "version {version} was withdrawn: {remark}"
+            *state != RolloutState::RolledBack,
+            "version {version} was rolled back: {details}"
         );
         ensure!(
-            *state != RolloutState::Replaced,
-            "version {version} was replaced by a later one"
+            *state != RolloutState::Superseded,
+            "version {version} was superseded by a later one"
         );
 
-        let progress = format!("{state} (agents: {agents}) {remark}");
+        let progress = format!("{state} (agents: {agents}) {details}");
         if progress != shown {
             message(progress.trim_end());
             shown = progress;
@@ -293,7 +298,7 @@ async fn wait(client: &Client, version: u64, timeout: Duration) -> anyhow::Resul
         if *state == RolloutState::Active && (*agents > 0 || !bundle.failures.is_empty()) {
             ensure!(
                 bundle.failures.is_empty(),
-                "version {version} {remark}; `tiercelctl rules status` shows why"
+                "version {version} {details}; `tiercelctl rules status` shows why"
             );
             return Ok(());
         }
@@ -313,7 +318,7 @@ fn table(bundles: &[RuleBundle]) -> Table {
         "AGENTS",
         "PUSHED AT",
         "AUTHOR",
-        "REMARKS",
+        "MESSAGE",
     ])
     .with_wide(&["CANARY", "COMMENT"]);
 
@@ -330,7 +335,7 @@ fn table(bundles: &[RuleBundle]) -> Table {
             &bundle.agents.to_string(),
             &bundle.at,
             &bundle.author,
-            &bundle.remark,
+            &bundle.message,
             &bundle.canary,
             &bundle.comment,
         ]);

@@ -39,18 +39,18 @@ pub(crate) enum RulesCommand {
         #[arg(value_name = "VERSION")]
         number: u64,
     },
-    /// Release a rule bundle to its pool without waiting for the canary nodes.
-    Release {
+    /// Promote a rule bundle to its pool without waiting for the canary nodes.
+    Promote {
         /// Version of the bundle.
         #[arg(value_name = "VERSION")]
         number: u64,
     },
-    /// Withdraw a rule bundle, so that its agents use the previous one.
+    /// Roll back a rule bundle, so that its agents use the previous one.
     Rollback {
-        /// Version of the bundle to withdraw.
+        /// Version of the bundle to roll back.
         #[arg(value_name = "VERSION")]
         number: u64,
-        /// Withdraw all bundles of its pool.
+        /// Roll back all bundles of its pool.
         #[arg(long)]
         pool: bool,
     },
@@ -69,7 +69,7 @@ pub(crate) async fn run(
         RulesCommand::Push(arguments) => bundles::push(&client()?, arguments, output).await,
         RulesCommand::Status => bundles::status(&client()?, output).await,
         RulesCommand::Diff { number } => bundles::diff(&client()?, *number, output).await,
-        RulesCommand::Release { number } => bundles::release(&client()?, *number, output).await,
+        RulesCommand::Promote { number } => bundles::promote(&client()?, *number, output).await,
         RulesCommand::Rollback { number, pool } => {
             bundles::rollback(&client()?, *number, *pool, output).await
         }
@@ -96,19 +96,19 @@ async fn show(client: &Client, name: &str, output: &mut Output) -> anyhow::Resul
 }
 
 fn table(rules: &[Rule]) -> Table {
-    let mut table = Table::new(&["PRIORITY", "AGENTS", "ALERTS", "NAME", "REMARKS"]).with_wide(&[
+    let mut table = Table::new(&["PRIORITY", "AGENTS", "ALERTS", "NAME", "NOTES"]).with_wide(&[
         "LAST ALERT",
         "SOURCE",
         "TAGS",
     ]);
 
     for rule in rules {
-        let mut remarks = Vec::new();
+        let mut notes = Vec::new();
         if rule.definitions > 1 {
-            remarks.push(format!("{} different definitions", rule.definitions));
+            notes.push(format!("{} different definitions", rule.definitions));
         }
         if !rule.enabled {
-            remarks.push("disabled".to_owned());
+            notes.push("disabled".to_owned());
         }
 
         table.row(&[
@@ -116,7 +116,7 @@ fn table(rules: &[Rule]) -> Table {
             &rule.agents.to_string(),
             &rule.alerts.to_string(),
             &rule.name,
-            &remarks.join(", "),
+            &notes.join(", "),
             &optional(rule.last_alert_at.as_ref()),
             &rule.source,
             &rule.tags.join(", "),

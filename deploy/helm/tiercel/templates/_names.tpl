@@ -72,7 +72,7 @@ securityContext:
 
 {{/* The command that converts Falco's values to the configuration of a component, and the mounts that it needs. */}}
 {{- define "tiercel.import" -}}
-tiercelctl config import falco-values /etc/tiercel/falco/values.yaml --program={{ . }} --variables=/etc/tiercel/falco/variables
+tiercelctl config import falco-values /etc/tiercel/falco/values.yaml --daemon={{ . }} --variables=/etc/tiercel/falco/variables
 {{- "" }} --base=/etc/tiercel/config/{{ . }}.yaml --output-dir=/run/tiercel
 {{- end }}
 {{- define "tiercel.importMounts" -}}

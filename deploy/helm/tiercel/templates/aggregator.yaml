@@ -96,7 +96,7 @@ spec:
               {{- if $imported }}
               {{ include "tiercel.import" "aggregator" }} --check-with=tiercel-aggregator
               {{- end }}
-              pod=$TIERCEL_AGGREGATOR__NODE__NAME
+              pod=$TIERCEL_AGGREGATOR__MEMBER__NAME
               cd /var/lib/tiercel/aggregator
               {{- with $outputsSecret }}
               # Without this Secret, the import lacks receivers, which the whole cluster would then lose. An unknown key makes the
@@ -112,19 +112,19 @@ spec:
                 echo "$token" >joined
               fi
               if [ -e joined ]; then
-                unset TIERCEL_AGGREGATOR__NODE__ID
+                unset TIERCEL_AGGREGATOR__MEMBER__ID
                 export TIERCEL_AGGREGATOR__CLUSTER__JOIN__TOKEN_FILE=$PWD/joined
                 { [ -s joined ] && cluster promote $pod --wait && : >joined; } &
               fi
               exec tiercel-aggregator run --config $CONFIG
           env:
             - {name: CONFIG, value: {{ empty $imported | ternary "/etc/tiercel/config" "/run/tiercel" }}/aggregator.yaml}
-            - {name: TIERCEL_AGGREGATOR__NODE__ID, valueFrom: {fieldRef: {apiVersion: v1, fieldPath: "metadata.labels['apps.kubernetes.io/pod-index']"}}}
-            - {name: TIERCEL_AGGREGATOR__NODE__NAME, valueFrom: {fieldRef: {apiVersion: v1, fieldPath: metadata.name}}}
+            - {name: TIERCEL_AGGREGATOR__MEMBER__ID, valueFrom: {fieldRef: {apiVersion: v1, fieldPath: "metadata.labels['apps.kubernetes.io/pod-index']"}}}
+            - {name: TIERCEL_AGGREGATOR__MEMBER__NAME, valueFrom: {fieldRef: {apiVersion: v1, fieldPath: metadata.name}}}
             {{- if .Values.certificates.create }}
             # The job creates a certificate for each pod.
-            - {name: TIERCEL_AGGREGATOR__TLS__CERT_FILE, value: /etc/tiercel/certs/$(TIERCEL_AGGREGATOR__NODE__NAME).crt}
-            - {name: TIERCEL_AGGREGATOR__TLS__KEY_FILE, value: /etc/tiercel/certs/$(TIERCEL_AGGREGATOR__NODE__NAME).key}
+            - {name: TIERCEL_AGGREGATOR__TLS__CERT_FILE, value: /etc/tiercel/certs/$(TIERCEL_AGGREGATOR__MEMBER__NAME).crt}
+            - {name: TIERCEL_AGGREGATOR__TLS__KEY_FILE, value: /etc/tiercel/certs/$(TIERCEL_AGGREGATOR__MEMBER__NAME).key}
             {{- end }}
             # For `kubectl exec POD -- tiercelctl ...`.
             - {name: TIERCEL_SERVER, value: "https://localhost:2802"}

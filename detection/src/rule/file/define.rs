@@ -35,7 +35,7 @@ const RULE_KEYS: [&str; 17] = [
     "append",
     "override",
     "examples",
-    "twins",
+    "overlaps",
 ];
 const RULE_APPENDABLE: [&str; 5] = ["condition", "output", "desc", "tags", "exceptions"];
 const RULE_REPLACEABLE: [&str; 11] = [
@@ -59,7 +59,7 @@ const ONLY_OF_RULES: [&str; 6] = [
     "append",
     "capture",
     "capture_duration",
-    "twins",
+    "overlaps",
 ];
 
 /// Limit for `repeat` in an example.
@@ -212,7 +212,7 @@ impl MergedItems {
                 .transpose()?
                 .unwrap_or_default(),
             examples: self.examples(subject, correlation.is_some()),
-            twins: optional(item, "twins")
+            overlaps: optional(item, "overlaps")
                 .map(texts_of)
                 .transpose()?
                 .unwrap_or_default(),

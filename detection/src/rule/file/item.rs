@@ -61,8 +61,8 @@ pub(crate) struct RuleItem {
     pub(crate) capture: bool,
     pub(crate) capture_duration_ms: u64,
     pub(crate) examples: Examples,
-    /// The rules of Falco that report the same thing: see the module `twins`.
-    pub(crate) twins: Vec<String>,
+    /// The rules of Falco that report the same thing: see the module `overlaps`.
+    pub(crate) overlaps: Vec<String>,
     pub(crate) correlation: Option<CorrelationItem>,
     pub(crate) sigma: Option<SigmaItem>,
 }
@@ -80,10 +80,10 @@ pub(crate) struct SigmaItem {
 }
 
 impl RuleItem {
-    /// Returns whether the rule is enabled after the switches of the configuration.
+    /// Returns whether the rule is enabled after the overrides of the configuration.
     pub(crate) fn is_enabled_with(&self, options: &LoadOptions) -> bool {
         is_enabled(
-            &options.switches,
+            &options.overrides,
             self.name.value(),
             &self.tags,
             self.enabled,

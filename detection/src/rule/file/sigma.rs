@@ -184,7 +184,7 @@ impl MergedItems {
             capture: false,
             capture_duration_ms: 0,
             examples: Examples::default(),
-            twins: Vec::new(),
+            overlaps: Vec::new(),
             correlation: None,
             sigma: Some(SigmaItem {
                 id,

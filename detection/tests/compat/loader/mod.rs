@@ -1,8 +1,8 @@
 //! Loading of rule files, compared with Falco.
 
+mod config_overrides;
 mod exceptions;
 mod rules;
-mod switches;
 
 use tiercel_detection::{LoadOptions, RuleFile, RuleSet};
 

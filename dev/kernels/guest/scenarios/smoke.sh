@@ -25,7 +25,7 @@ attack "$shadow_rule" cat /etc/shadow
 attack 'Link to a sensitive file created' ln -s /etc/shadow /root/link
 attack 'Program run from shared memory' /dev/shm/dropped argument
 attack 'Setuid bit set on a file' chmod u+s /root/backdoor
-attack 'Shell history removed' rm /root/.bash_history
+attack 'Shell history cleared' rm /root/.bash_history
 attack 'Kernel module loaded by unexpected program' busybox insmod /overlay.ko
 
 # Nothing listens at the address that the resolver returns.

@@ -594,7 +594,7 @@ impl Hooks {
 
     /// Returns a digest of the tags that the kernel computes for the loaded programs. The digest is
     /// the same on nodes with the same agent, kernel and hooks.
-    fn programs_sha256(&self) -> String {
+    fn bpf_programs_sha256(&self) -> String {
         let infos = self
             .object
             .programs()
@@ -622,7 +622,7 @@ impl Hooks {
             },
         });
         let dns_hook = self.dns.clone().map(|state| dns::hook(state, calls));
-        let programs_sha256 = self.programs_sha256();
+        let bpf_programs_sha256 = self.bpf_programs_sha256();
 
         let mut notes = kernel_support::notes();
         let perf_event_errors = self
@@ -641,7 +641,7 @@ impl Hooks {
             notes,
             sees_only_itself: tiercel_agent_host::host_files::is_agent_alone(),
             captures_syscalls: Need::Syscalls.reason(calls).is_some(),
-            programs_sha256,
+            bpf_programs_sha256,
             ..CapabilityMatrix::default()
         }
     }

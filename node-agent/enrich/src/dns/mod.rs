@@ -59,7 +59,7 @@ pub struct DnsCounts {
     /// Answers of configured resolvers.
     pub answers: u64,
     /// Answers of other servers, which name no address.
-    pub foreign_answers: u64,
+    pub untrusted_answers: u64,
     /// Packets to or from port 53 that contain no query or answer.
     pub malformed: u64,
     /// Names that were forgotten because a table was full.
@@ -126,7 +126,7 @@ impl ObservedNames {
             return;
         }
         if !message.is_server_configured {
-            self.counts.foreign_answers += 1;
+            self.counts.untrusted_answers += 1;
             return;
         }
 

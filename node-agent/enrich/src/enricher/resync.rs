@@ -33,8 +33,8 @@ impl Corrections {
     /// Returns each counter with its label in metrics.
     pub(crate) fn by_kind(self) -> [(&'static str, u64); 4] {
         [
-            ("birth", self.added),
-            ("end", self.removed),
+            ("added", self.added),
+            ("removed", self.removed),
             ("parent", self.parents),
             ("program", self.programs),
         ]

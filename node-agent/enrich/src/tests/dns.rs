@@ -86,7 +86,7 @@ fn process_of_the_host_cannot_choose_its_resolver() {
     let mut enricher = start(Options::default());
     answer(&mut enricher, SECOND, b'a', OTHER_SERVER, HOST_NETWORK);
     assert_eq!(name_after(0, &mut enricher, SECOND), None);
-    assert_eq!(enricher.counters().dns.foreign_answers, 1);
+    assert_eq!(enricher.counters().dns.untrusted_answers, 1);
 }
 
 #[test]

@@ -96,7 +96,7 @@ fn missed_starts_and_exits_are_corrected() {
         1 < 0 /usr/sbin/init
         100 < 1 /usr/bin/bash
         300 < 100 /usr/bin/3
-        birth 1, end 1, parent 0, program 0
+        added 1, removed 1, parent 0, program 0
     "#]],
     );
 }
@@ -116,7 +116,7 @@ fn missed_execs_and_new_parents_are_corrected() {
         100 < 1 /usr/bin/bash
         200 < 100 /usr/bin/7
         300 < 200 /usr/bin/bash
-        birth 0, end 0, parent 1, program 1
+        added 0, removed 0, parent 1, program 1
     "#]],
     );
 }
@@ -131,7 +131,7 @@ fn a_newer_process_list_is_applied_after_older_events() {
         1 < 0 /usr/sbin/init
         100 < 1 /usr/bin/bash
         200 < 100 /usr/bin/bash
-        birth 0, end 0, parent 0, program 0
+        added 0, removed 0, parent 0, program 0
     "#]],
     );
 }
@@ -145,7 +145,7 @@ fn processes_that_exited_after_the_listing_are_not_restored() {
         expect![[r#"
         1 < 0 /usr/sbin/init
         100 < 1 /usr/bin/bash
-        birth 0, end 0, parent 0, program 0
+        added 0, removed 0, parent 0, program 0
     "#]],
     );
 }

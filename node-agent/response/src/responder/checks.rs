@@ -43,36 +43,36 @@ impl Checks {
     ) -> Result<(), Verdict> {
         let action = request.action();
         if !settings.actions.contains(&action) {
-            return refuse(&format!("`response.actions` of the node lacks `{action}`"));
+            return reject(&format!("`response.actions` of the node lacks `{action}`"));
         }
 
         let is_in_container =
             request.subject.container.is_some() && !matches!(request.reach, Reach::Login { .. });
         if !settings.permits_host && !is_in_container {
-            return refuse("`response.targets` of the node is `containers`");
+            return reject("`response.targets` of the node is `containers`");
         }
 
         match request.cause {
             Cause::Policy { event_boot_ns, .. } if age(event_boot_ns) > EVENT_AGE_MAX => {
-                refuse("the event is older than 10 seconds")
+                reject("the event is older than 10 seconds")
             }
             Cause::Policy { .. } => Ok(()),
-            Cause::Person { .. } if !settings.manual.contains(&action) => {
-                refuse(&format!("`response.manual` of the node lacks `{action}`"))
+            Cause::User { .. } if !settings.manual.contains(&action) => {
+                reject(&format!("`response.manual` of the node lacks `{action}`"))
             }
-            Cause::Person { run, .. } if run != self.run => {
-                refuse("the request is for another node, or the agent was restarted")
+            Cause::User { run, .. } if run != self.run => {
+                reject("the request is for another node, or the agent was restarted")
             }
-            Cause::Person { issued_boot_ns, .. } if age(issued_boot_ns) > TICKET_AGE_MAX => {
-                refuse("the request has expired")
+            Cause::User { issued_boot_ns, .. } if age(issued_boot_ns) > TICKET_AGE_MAX => {
+                reject("the request has expired")
             }
-            Cause::Person { .. } if !ledger.has_offended(&request.entry.origin) => {
-                refuse("its origin has raised no alert on this node within 24 hours")
+            Cause::User { .. } if !ledger.has_offended(&request.entry.origin) => {
+                reject("its origin has raised no alert on this node within 24 hours")
             }
-            Cause::Person {
+            Cause::User {
                 is_preview: true, ..
             } => Ok(()),
-            Cause::Person { .. } => self.remember(&request.entry.record.id, ledger),
+            Cause::User { .. } => self.remember(&request.entry.record.id, ledger),
         }
     }
 
@@ -81,10 +81,10 @@ impl Checks {
 
         let is_active = ledger.active().iter().any(|it| it.entry.record.id == id);
         if is_active || self.seen.iter().any(|(seen, _)| seen == id) {
-            return refuse("the node has already handled this request");
+            return reject("the node has already handled this request");
         }
         if self.seen.len() >= IDS_MAX {
-            return refuse("the node gets too many requests");
+            return reject("the node gets too many requests");
         }
         self.seen.push_back((id.to_owned(), boot_ns()));
         Ok(())
@@ -98,6 +98,6 @@ fn age(at_boot_ns: u64) -> Duration {
         .map_or(Duration::MAX, Duration::from_nanos)
 }
 
-fn refuse(reason: &str) -> Result<(), Verdict> {
-    Err(Verdict::refused(reason))
+fn reject(reason: &str) -> Result<(), Verdict> {
+    Err(Verdict::rejected(reason))
 }

@@ -124,7 +124,7 @@ impl Evidence {
     /// Starts a collector. `running` is the number of those that have not ended.
     pub(super) fn collect(&self, source: &Source, running: usize) -> Result<Collection, Verdict> {
         if running >= COLLECTORS_MAX {
-            return Err(Verdict::refused("too much is being collected"));
+            return Err(Verdict::rejected("too much is being collected"));
         }
         let (ours, theirs) = UnixStream::pair().map_err(Verdict::failed)?;
         ours.set_read_timeout(Some(HEAD_START))

@@ -248,13 +248,13 @@ impl Means {
         );
         let now = || protection_of(subject.instance.pid, self.own, protect).filter(|_| is_alive);
         if let Some(kind) = at_event.or_else(now) {
-            return Err(Verdict::refused(format!(
+            return Err(Verdict::rejected(format!(
                 "the process is protected, because it is {kind}"
             )));
         }
 
         let reason = protection::of_container(subject, protect);
-        reason.map_or(Ok(()), |reason| Err(Verdict::refused(reason)))
+        reason.map_or(Ok(()), |reason| Err(Verdict::rejected(reason)))
     }
 
     /// Returns those of the cgroups that have processes. If none has, the target is gone, unless
@@ -294,7 +294,7 @@ impl Means {
             .alive(&others)
             .map_err(Verdict::failed)?;
         if !outside.is_empty() {
-            return Err(Verdict::refused(
+            return Err(Verdict::rejected(
                 "the login has no cgroup of its own, so it can only be killed",
             ));
         }
@@ -312,7 +312,7 @@ impl Means {
             .flat_map(|cgroup| root.pids(cgroup))
             .find_map(protection)
         {
-            Some(kind) => Err(Verdict::refused(format!(
+            Some(kind) => Err(Verdict::rejected(format!(
                 "it contains a process that is {kind}"
             ))),
             None => Ok(()),
@@ -337,7 +337,7 @@ impl Means {
         let root = available(self.cgroups.as_ref())?;
         let running = Vec::from_iter(cgroups.into_iter().filter(|it| !root.is_frozen(it)));
         if running.is_empty() {
-            return Err(Verdict::refused("it is already paused"));
+            return Err(Verdict::rejected("it is already paused"));
         }
         Ok(Plan::Pause(running))
     }
@@ -395,7 +395,7 @@ impl Means {
         let result = available(self.processes.as_mut())?
             .kill(members, is_spared)
             .map_err(Verdict::failed)?;
-        if result.is_cut_short {
+        if result.truncated {
             return Err(Verdict::failed(
                 "its processes multiply faster than they are killed",
             ));

@@ -1,7 +1,7 @@
 //! The responder: the only process of the agent that can act on others.
 //!
 //! It has one thread, no network and no TLS key, and it cannot start programs. It gets its settings once,
-//! so a request can only be within them or be refused. [`Responder::decide`] is the path of a request:
+//! so a request can only be within them or be rejected. [`Responder::decide`] is the path of a request:
 //! the checks (`checks.rs`, `protection.rs`), the intent in the ledger (`ledger.rs`), and then the action
 //! (`means.rs`, `evidence.rs`).
 
@@ -144,7 +144,7 @@ impl Responder {
             if self.wait_for_command()? {
                 match messages::receive(&self.agent)? {
                     Command::Act(request) => self.handle(*request),
-                    Command::Undo { request, reply } => self.undo_for_person(*request, reply),
+                    Command::Undo { request, reply } => self.undo_for_user(*request, reply),
                     Command::NoteOffender(origin) => self.ledger.note_offender(&origin),
                     Command::Suspend(is_suspended) => self.suspend(is_suspended),
                     Command::Confirm(receipt) => self.ledger.confirm(receipt),
@@ -197,7 +197,7 @@ impl Responder {
 
     fn handle(&mut self, request: Request) {
         let (reply, is_preview) = match request.cause {
-            Cause::Person {
+            Cause::User {
                 reply, is_preview, ..
             } => (Some(reply), is_preview),
             Cause::Policy { .. } => (None, false),
@@ -229,7 +229,7 @@ impl Responder {
         let plan = self.means.plan(request, &self.settings.protect)?;
         let action = request.action();
         if self.ledger.is_active(action, plan.cgroups()) {
-            return Err(Verdict::refused("that is already in effect"));
+            return Err(Verdict::rejected("that is already in effect"));
         }
 
         if let Some(reason) = self.dry_run_of(request, is_preview) {
@@ -349,7 +349,7 @@ impl Responder {
         }
     }
 
-    fn undo_for_person(&mut self, request: Record, reply: ReplyNumber) {
+    fn undo_for_user(&mut self, request: Record, reply: ReplyNumber) {
         self.undo(request, Verdict::new(Outcome::Undone, ""), Some(reply));
     }
 

@@ -40,7 +40,7 @@ pub(super) struct Killed {
     pub(super) killed: usize,
     pub(super) spared: usize,
     /// Whether processes were left, because they multiply too fast.
-    pub(super) is_cut_short: bool,
+    pub(super) truncated: bool,
 }
 
 impl Processes {
@@ -97,7 +97,7 @@ impl Processes {
             }
         }
 
-        result.is_cut_short = !waiting.is_empty();
+        result.truncated = !waiting.is_empty();
         Ok(result)
     }
 

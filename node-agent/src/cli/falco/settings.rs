@@ -12,7 +12,7 @@ use tiercel_agent::config::{
 };
 use tiercel_alert::{Priority, Text};
 use tiercel_detection::event::EventSource;
-use tiercel_detection::rule::{AddedField, Addition, Selector, Switch};
+use tiercel_detection::rule::{AddedField, Addition, RuleOverride, Selector};
 use tiercel_detection::{LoadOptions, Matching, TimeFormat};
 use tiercel_http_client::HttpOptions;
 
@@ -200,10 +200,10 @@ fn load_options(keys: Keys<'_>, plugins: &Plugins) -> anyhow::Result<LoadOptions
         additions.splice(..0, printed);
     }
 
-    let switches = keys
+    let overrides = keys
         .list("rules")
         .into_iter()
-        .map(switch)
+        .map(rule_override)
         .collect::<anyhow::Result<_>>()?;
     let sources = if plugins.audit.is_some() {
         EventSource::ALL.to_vec()
@@ -216,7 +216,7 @@ fn load_options(keys: Keys<'_>, plugins: &Plugins) -> anyhow::Result<LoadOptions
         matching,
         append_output: has_suggested_output,
         additions,
-        switches,
+        overrides,
         sources,
         static_fields,
         lacks_plugins: plugins.has_unsupported,
@@ -233,7 +233,7 @@ fn print_static_field(name: &str) -> Addition {
 }
 
 /// Reads an entry of `rules`.
-fn switch(entry: Keys<'_>) -> anyhow::Result<Switch> {
+fn rule_override(entry: Keys<'_>) -> anyhow::Result<RuleOverride> {
     let (enabled, what) = match (entry.get("enable"), entry.get("disable")) {
         (Some(what), None) => (true, what),
         (None, Some(what)) => (false, what),
@@ -249,7 +249,7 @@ fn switch(entry: Keys<'_>) -> anyhow::Result<Switch> {
             bail!("rules: expected `rule` or `tag`, found {}", what.tree)
         }
     };
-    Ok(Switch { selector, enabled })
+    Ok(RuleOverride { selector, enabled })
 }
 
 /// Returns whether the suggested fields are appended to outputs, and the other additions.

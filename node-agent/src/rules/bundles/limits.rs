@@ -1,4 +1,4 @@
-//! The limits of a bundle on trial: compares the usage during the trial with the usage before it.
+//! The limits of a bundle in its canary period: compares the usage during the canary period with the usage before it.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -9,7 +9,7 @@ use crate::rules::usage::Usage;
 
 const MINUTE: Duration = Duration::from_secs(60);
 
-/// During a trial, the usage may reach this multiple of the usage before it, plus the limit of the
+/// During a canary period, the usage may reach this multiple of the usage before it, plus the limit of the
 /// bundle. The factor allows for normal variation.
 const TOLERANCE: f64 = 2.0;
 
@@ -17,7 +17,7 @@ const TOLERANCE: f64 = 2.0;
 /// second.
 const DROPPED_MAX: f64 = 1_000.0;
 
-/// A bundle on trial has used too much of something.
+/// A bundle in its canary period has used too much of something.
 #[derive(Debug, thiserror::Error)]
 #[error("{found:.0} {what} in {seconds:.0} s (limit: {limit:.0} per minute, before: {before:.0})")]
 pub(super) struct LimitExceeded {

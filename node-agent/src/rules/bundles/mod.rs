@@ -1,4 +1,4 @@
-//! Rule bundles from the cluster: verifies them, runs their trial, and keeps the last accepted one
+//! Rule bundles from the cluster: verifies them, runs their canary period, and keeps the last accepted one
 //! on disk.
 
 mod labels;
@@ -28,11 +28,11 @@ use crate::config::BundlesConfig;
 /// The file with the accepted bundle, a [`SignedBundle`].
 const ACCEPTED_FILE: &str = "rule-bundle";
 
-/// The file with the signature of the bundle on trial. If the file exists at the start, that bundle
+/// The file with the signature of the bundle in its canary period. If the file exists at the start, that bundle
 /// may have crashed the agent.
-const TRIAL_FILE: &str = "rule-bundle-trial";
+const CANARY_PERIOD_FILE: &str = "rule-bundle-canary-period";
 
-/// How long a new agent measures its usage before it starts a trial.
+/// How long a new agent measures its usage before it starts a canary period.
 const BASELINE_MIN: Duration = Duration::from_secs(5);
 
 /// Decides which bundle is active.
@@ -40,17 +40,17 @@ const BASELINE_MIN: Duration = Duration::from_secs(5);
 pub struct Bundles {
     config: BundlesConfig,
     labels: watch::Receiver<Labels>,
-    /// The bundle that is active except during a trial. `None` stands for the configured rules.
+    /// The bundle that is active except during a canary period. `None` stands for the configured rules.
     accepted: Option<Verified>,
     accepted_file: SavedFile,
     /// The usage with the accepted rules.
     baseline: Window,
-    trial: Option<Trial>,
+    canary_period: Option<CanaryPeriod>,
     /// The signature of the bundle that the cluster has sent last.
     received: Bytes,
     /// Why the bundle that was received last is not active; empty if it has not failed.
     failure: String,
-    /// The signature of the bundle that was on trial when the previous run ended.
+    /// The signature of the bundle that was in its canary period when the previous run ended.
     interrupted: Option<Vec<u8>>,
 }
 
@@ -71,7 +71,7 @@ struct Verified {
 }
 
 #[derive(Debug)]
-struct Trial {
+struct CanaryPeriod {
     candidate: Verified,
     remaining: Duration,
     window: Window,
@@ -86,10 +86,10 @@ impl Bundles {
             accepted: None,
             accepted_file: SavedFile::new(&config.directory, ACCEPTED_FILE),
             baseline: Window::default(),
-            trial: None,
+            canary_period: None,
             received: Bytes::new(),
             failure: String::new(),
-            interrupted: fs::read(config.directory.join(TRIAL_FILE)).ok(),
+            interrupted: fs::read(config.directory.join(CANARY_PERIOD_FILE)).ok(),
             config,
         }
     }
@@ -109,29 +109,29 @@ impl Bundles {
         }
     }
 
-    /// Records that the bundle on trial, if there is one, has not crashed the agent. Must also be
+    /// Records that the bundle in its canary period, if there is one, has not crashed the agent. Must also be
     /// called at a clean shutdown.
-    pub fn end_trial(config: &BundlesConfig) {
-        record_trial(config, None);
+    pub fn end_canary_period(config: &BundlesConfig) {
+        record_canary_period(config, None);
     }
 
     /// Returns the status for heartbeats.
     pub fn status(&self) -> BundleStatus {
         let active = self
-            .trial
+            .canary_period
             .as_ref()
-            .map(|trial| &trial.candidate)
+            .map(|canary_period| &canary_period.candidate)
             .or(self.accepted.as_ref());
         BundleStatus {
             labels: self.labels.borrow().clone(),
             version: active.map_or(0, |active| active.bundle.version),
             received: self.received.clone(),
-            on_trial: self.trial.is_some(),
+            in_canary_period: self.canary_period.is_some(),
             failure: self.failure.clone(),
         }
     }
 
-    /// Advances a running trial by `usage`, which is the usage since the previous call. Then
+    /// Advances a running canary period by `usage`, which is the usage since the previous call. Then
     /// switches to the bundle that the cluster wants, if it is a new one.
     pub(super) fn step(
         &mut self,
@@ -147,7 +147,7 @@ impl Bundles {
 
         let Some(UseBundle {
             bundle,
-            needs_trial,
+            needs_canary_period,
         }) = wanted
         else {
             return Step::default();
@@ -160,8 +160,8 @@ impl Bundles {
             .map(|signed| signed.signature.clone())
             .unwrap_or_default();
         let is_already_handled = signature == self.received;
-        // A trial is postponed until there is enough earlier usage to compare it with.
-        let lacks_baseline = needs_trial && self.baseline.elapsed() < BASELINE_MIN;
+        // A canary period is postponed until there is enough earlier usage to compare it with.
+        let lacks_baseline = needs_canary_period && self.baseline.elapsed() < BASELINE_MIN;
         if is_already_handled || lacks_baseline {
             return Step::default();
         }
@@ -169,7 +169,7 @@ impl Bundles {
         self.received = signature;
         self.failure.clear();
 
-        // If the cluster returns to the accepted bundle, only a running trial has to end.
+        // If the cluster returns to the accepted bundle, only a running canary period has to end.
         if bundle.as_ref() == self.accepted.as_ref().map(|accepted| &accepted.signed) {
             return Step {
                 rules: self.roll_back(loader),
@@ -177,7 +177,7 @@ impl Bundles {
             };
         }
 
-        match self.load(bundle.clone(), needs_trial, loader) {
+        match self.load(bundle.clone(), needs_canary_period, loader) {
             Ok(rules) => Step {
                 rules: Some(rules),
                 failure: None,
@@ -201,31 +201,34 @@ impl Bundles {
         Ok(rules)
     }
 
-    /// Adds the usage to the trial or, without a trial, to the baseline. Accepts the bundle at the
-    /// end of its trial.
+    /// Adds the usage to the canary period or, without a canary period, to the baseline. Accepts the bundle at the
+    /// end of its canary period.
     fn measure(&mut self, usage: Usage) -> Result<(), LimitExceeded> {
-        let Some(trial) = &mut self.trial else {
+        let Some(canary_period) = &mut self.canary_period else {
             self.baseline.add(usage);
             return Ok(());
         };
-        trial.remaining = trial.remaining.saturating_sub(usage.elapsed);
-        trial.window.add(usage);
-        trial
+        canary_period.remaining = canary_period.remaining.saturating_sub(usage.elapsed);
+        canary_period.window.add(usage);
+        canary_period
             .window
-            .check(&self.baseline, &trial.candidate.bundle)?;
-        if let Some(trial) = self.trial.take_if(|trial| trial.remaining.is_zero()) {
-            self.baseline = trial.window;
-            self.accept(Some(trial.candidate));
+            .check(&self.baseline, &canary_period.candidate.bundle)?;
+        if let Some(canary_period) = self
+            .canary_period
+            .take_if(|canary_period| canary_period.remaining.is_zero())
+        {
+            self.baseline = canary_period.window;
+            self.accept(Some(canary_period.candidate));
         }
         Ok(())
     }
 
-    /// Loads a bundle from the cluster, and either accepts it at once or starts its trial. Without
+    /// Loads a bundle from the cluster, and either accepts it at once or starts its canary period. Without
     /// a bundle, loads the configured rules.
     fn load(
         &mut self,
         signed: Option<SignedBundle>,
-        needs_trial: bool,
+        needs_canary_period: bool,
         loader: &mut RuleLoader,
     ) -> anyhow::Result<LoadedRules> {
         let Some(signed) = signed else {
@@ -242,25 +245,25 @@ impl Bundles {
             );
         }
 
-        let remaining = Duration::from_secs(candidate.bundle.trial_seconds);
-        if !needs_trial || remaining.is_zero() {
+        let remaining = Duration::from_secs(candidate.bundle.canary_period_seconds);
+        if !needs_canary_period || remaining.is_zero() {
             let rules = loader.load_bundle(&candidate.bundle)?;
             self.accept(Some(candidate));
             return Ok(rules);
         }
 
-        // The signature is stored in a file during the trial. `interrupted` is what that file
+        // The signature is stored in a file during the canary period. `interrupted` is what that file
         // contained when the agent started, so a bundle that crashes the agent is not tried again.
         let signature = Some(&*candidate.signed.signature);
         ensure!(
             self.interrupted.as_deref() != signature,
-            "the agent has crashed or was killed during the trial"
+            "the agent has crashed or was killed during the canary period"
         );
-        record_trial(&self.config, signature);
+        record_canary_period(&self.config, signature);
 
         let rules = loader.load_bundle(&candidate.bundle)?;
-        info!(version = candidate.bundle.version, duration = ?remaining, "started trial of rule bundle");
-        self.trial = Some(Trial {
+        info!(version = candidate.bundle.version, duration = ?remaining, "started canary period of rule bundle");
+        self.canary_period = Some(CanaryPeriod {
             candidate,
             remaining,
             window: Window::default(),
@@ -282,8 +285,8 @@ impl Bundles {
             .as_ref()
             .map(|accepted| accepted.signed.encode_to_vec());
         self.accepted_file.save(bytes);
-        Self::end_trial(&self.config);
-        self.trial = None;
+        Self::end_canary_period(&self.config);
+        self.canary_period = None;
         self.accepted = accepted;
         info!(version = self.status().version, "accepted rule bundle");
     }
@@ -296,10 +299,10 @@ impl Bundles {
         }
     }
 
-    /// Ends the trial, if there is one, and loads the accepted rules.
+    /// Ends the canary period, if there is one, and loads the accepted rules.
     fn roll_back(&mut self, loader: &mut RuleLoader) -> Option<LoadedRules> {
-        Self::end_trial(&self.config);
-        self.trial.take()?;
+        Self::end_canary_period(&self.config);
+        self.canary_period.take()?;
         let rules = match &self.accepted {
             Some(accepted) => loader.load_bundle(&accepted.bundle),
             None => loader.start().map_err(anyhow::Error::from),
@@ -312,11 +315,11 @@ impl Bundles {
     }
 }
 
-/// Records the signature of the bundle on trial, or that there is none. A failure is only logged, so
+/// Records the signature of the bundle in its canary period, or that there is none. A failure is only logged, so
 /// that bundles also work with a full disk.
-fn record_trial(config: &BundlesConfig, signature: Option<&[u8]>) {
-    let path = config.directory.join(TRIAL_FILE);
+fn record_canary_period(config: &BundlesConfig, signature: Option<&[u8]>) {
+    let path = config.directory.join(CANARY_PERIOD_FILE);
     if let Err(error) = store(&path, signature) {
-        warn!(%error, path = %path.display(), "failed to record the trial of a rule bundle");
+        warn!(%error, path = %path.display(), "failed to record the canary period of a rule bundle");
     }
 }

@@ -33,7 +33,7 @@ fn bundle(version: u64, keys: &str) -> Bundle {
     Bundle {
         version,
         files,
-        trial_seconds: 300,
+        canary_period_seconds: 300,
         max_alerts: 100,
         max_cpu_percent: 25,
         ..Bundle::default()
@@ -89,7 +89,7 @@ impl Node {
             active: loaded.rules.rules()[0].name.to_string(),
         };
 
-        // A node starts no trial before it has measured its usage for five seconds.
+        // A node starts no canary period before it has measured its usage for five seconds.
         // `second(0, 0, 0)` is a second without alerts, CPU time or dropped events.
         node.run(5, &second(0, 0, 0));
         node
@@ -115,22 +115,22 @@ impl Node {
             .collect()
     }
 
-    fn send(&mut self, bundle: Bundle, needs_trial: bool) -> String {
+    fn send(&mut self, bundle: Bundle, needs_canary_period: bool) -> String {
         self.step(
             Usage::default(),
             Some(UseBundle {
                 bundle: Some(self.key.sign(bundle).unwrap()),
-                needs_trial,
+                needs_canary_period,
             }),
         )
     }
 }
 
 #[test]
-fn trial_fails_if_the_usage_jumps() {
-    // Each case has the usage per second before and during the trial, as `second(alerts, CPU
-    // milliseconds, dropped events)`, and the reason of the failure, which is empty if the trial
-    // passes. A limit is that of the bundle plus twice the usage before the trial. The limits of
+fn canary_period_fails_if_the_usage_jumps() {
+    // Each case has the usage per second before and during the canary period, as `second(alerts, CPU
+    // milliseconds, dropped events)`, and the reason of the failure, which is empty if the canary period
+    // passes. A limit is that of the bundle plus twice the usage before the canary period. The limits of
     // the bundle are 100 alerts, 15 CPU seconds and 1,000 dropped events per minute. The first two
     // cases stay below their limits, and the others fail in the second in which they exceed one.
     // All alerts belong to the rule `R`.
@@ -158,27 +158,31 @@ fn trial_fails_if_the_usage_jumps() {
             "1200 dropped events in 2 s (limit: 1000 per minute, before: 0)",
         ),
     ] {
-        // Version 1 runs for a minute without a trial. Then version 2 has a trial of 300 seconds.
+        // Version 1 runs for a minute without a canary period. Then version 2 has a canary period of 300 seconds.
         // `run` lets that many seconds pass. Both `run` and `send` return the reason of a failure,
         // or an empty text.
         let mut node = Node::new();
-        let (without_trial, with_trial) = (false, true);
-        node.send(bundle(1, ""), without_trial);
+        let (without_canary_period, with_canary_period) = (false, true);
+        node.send(bundle(1, ""), without_canary_period);
         node.run(60, &before);
-        node.send(bundle(2, ""), with_trial);
+        node.send(bundle(2, ""), with_canary_period);
         assert_eq!(node.run(300, &during), expected);
-        assert_eq!(node.run(1, &second(9_999, 0, 0)), "", "the trial is over");
+        assert_eq!(
+            node.run(1, &second(9_999, 0, 0)),
+            "",
+            "the canary period is over"
+        );
 
-        // Sending version 2 again causes no new alert, and keeps the result of the trial.
+        // Sending version 2 again causes no new alert, and keeps the result of the canary period.
         assert_eq!(
             (
-                node.send(bundle(2, ""), with_trial),
+                node.send(bundle(2, ""), with_canary_period),
                 &*node.bundles.status().failure
             ),
             (String::new(), expected)
         );
 
-        // A failed trial returns to version 1, also after a restart. `active` is the name of the
+        // A failed canary period returns to version 1, also after a restart. `active` is the name of the
         // only active rule, which is `v1` or `v2` in these bundles.
         let active = if expected.is_empty() { "v2" } else { "v1" };
         assert_eq!(node.active, active);
@@ -187,7 +191,7 @@ fn trial_fails_if_the_usage_jumps() {
 }
 
 #[test]
-fn failed_trial_does_not_raise_the_limits_of_the_next_one() {
+fn failed_canary_period_does_not_raise_the_limits_of_the_next_one() {
     let mut node = Node::new();
     for version in 1..=2 {
         node.send(bundle(version, ""), true);
@@ -233,34 +237,37 @@ fn invalid_bundle_never_becomes_active() {
         (sign(bundle(2, "enabled: false")), "no rule is enabled"),
     ];
     for (signed, expected) in cases {
-        // The invalid bundle arrives while the valid version 1 is on trial.
-        let with_trial = true;
-        node.send(bundle(1, ""), with_trial);
+        // The invalid bundle arrives while the valid version 1 is in its canary period.
+        let with_canary_period = true;
+        node.send(bundle(1, ""), with_canary_period);
         let reason = node.step(
             Usage::default(),
             Some(UseBundle {
                 bundle: Some(signed),
-                needs_trial: false,
+                needs_canary_period: false,
             }),
         );
 
         // The node returns to its configured rule, which is named `local`.
         assert!(reason.contains(expected), "{expected}: {reason}");
-        assert_eq!(node.active, "local", "the trial of version 1 has ended too");
+        assert_eq!(
+            node.active, "local",
+            "the canary period of version 1 has ended too"
+        );
     }
 }
 
 #[test]
-fn only_a_clean_shutdown_permits_a_second_trial() {
+fn only_a_clean_shutdown_permits_a_second_canary_period() {
     let mut node = Node::new();
     node.send(bundle(1, ""), true);
-    Bundles::end_trial(&node.bundles.config);
+    Bundles::end_canary_period(&node.bundles.config);
     node = node.restart();
     assert_eq!(node.send(bundle(1, ""), true), "");
     node = node.restart();
     assert_eq!(
         node.send(bundle(1, ""), true),
-        "the agent has crashed or was killed during the trial"
+        "the agent has crashed or was killed during the canary period"
     );
     assert_eq!(node.active, "local");
 }

@@ -224,10 +224,10 @@ impl Spool {
         let stream = first.filter(|stream| stream.may_read(now))?;
         let (mut batch, damaged) = stream.next_batch(limits, now);
         if stream.id.generation != self.generation {
-            batch.last_of_run = Some(Sequence(stream.next.0 - 1));
+            batch.final_sequence = Some(Sequence(stream.next.0 - 1));
         }
 
-        self.count_skipped(SkipReason::Damaged, damaged);
+        self.count_skipped(SkipReason::Corrupt, damaged);
         (!batch.items.is_empty()).then_some(batch)
     }
 

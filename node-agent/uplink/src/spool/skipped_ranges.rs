@@ -33,7 +33,7 @@ pub enum SkipReason {
     /// The disk failed, and the memory limit was reached.
     DiskFailed,
     /// The alert could not be read from disk.
-    Damaged,
+    Corrupt,
     /// A cluster that has since lost its state acked the alert. This is not a loss of the agent.
     AckedByPreviousCluster,
     /// The cluster acked the alert before its stream was renamed.
@@ -45,7 +45,7 @@ impl SkipReason {
     pub const ALL: [Self; 4] = [
         Self::OverQuota,
         Self::DiskFailed,
-        Self::Damaged,
+        Self::Corrupt,
         Self::AckedByPreviousCluster,
     ];
 
@@ -57,7 +57,7 @@ impl SkipReason {
     /// Whether no cluster has ever acked the alerts.
     pub(super) fn is_loss(self) -> bool {
         match self {
-            Self::OverQuota | Self::DiskFailed | Self::Damaged => true,
+            Self::OverQuota | Self::DiskFailed | Self::Corrupt => true,
             Self::AckedByPreviousCluster | Self::AckedUnderPreviousId => false,
         }
     }
@@ -249,7 +249,7 @@ mod tests {
 
     #[test]
     fn adjacent_ranges_with_the_same_reason_are_merged() {
-        use SkipReason::{Damaged, OverQuota};
+        use SkipReason::{Corrupt, OverQuota};
         check(
             &[range(1, 3, OverQuota), range(4, 2, OverQuota)],
             expect!["+3 +2 [1..6 over_quota]"],
@@ -259,35 +259,35 @@ mod tests {
             expect!["+2 +3 [1..6 over_quota]"],
         );
         check(
-            &[range(1, 3, Damaged), range(4, 2, OverQuota)],
-            expect!["+3 +2 [1..4 damaged][4..6 over_quota]"],
+            &[range(1, 3, Corrupt), range(4, 2, OverQuota)],
+            expect!["+3 +2 [1..4 corrupt][4..6 over_quota]"],
         );
     }
 
     #[test]
     fn overlapping_sequences_are_counted_once() {
-        use SkipReason::{Damaged, OverQuota};
+        use SkipReason::{Corrupt, OverQuota};
         check(
-            &[range(2, 2, Damaged), range(1, 5, OverQuota)],
+            &[range(2, 2, Corrupt), range(1, 5, OverQuota)],
             expect!["+2 +3 [1..6 over_quota]"],
         );
         check(
-            &[range(1, 5, OverQuota), range(2, 2, Damaged)],
+            &[range(1, 5, OverQuota), range(2, 2, Corrupt)],
             expect!["+5 +0 [1..6 over_quota]"],
         );
         check(
-            &[range(1, 3, Damaged), range(2, 4, OverQuota)],
-            expect!["+3 +2 [1..4 damaged][4..6 over_quota]"],
+            &[range(1, 3, Corrupt), range(2, 4, OverQuota)],
+            expect!["+3 +2 [1..4 corrupt][4..6 over_quota]"],
         );
         check(
-            &[range(3, 4, Damaged), range(1, 3, OverQuota)],
+            &[range(3, 4, Corrupt), range(1, 3, OverQuota)],
             expect!["+4 +2 [1..7 over_quota]"],
         );
     }
 
     #[test]
     fn ack_cuts_a_range() {
-        let mut skipped = SkippedRanges::from_ranges(vec![range(3, 4, SkipReason::Damaged)]);
+        let mut skipped = SkippedRanges::from_ranges(vec![range(3, 4, SkipReason::Corrupt)]);
         assert_eq!(skipped.remove_before(Sequence(5)), 2);
         assert_eq!(skipped.at(Sequence(5)).map(|range| range.count), Some(2));
         assert_eq!(skipped.at(Sequence(4)), None);

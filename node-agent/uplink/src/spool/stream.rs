@@ -30,7 +30,7 @@ pub(crate) struct Batch {
     /// The time of the alert before the first item, if the previous batch has ended with it.
     pub(crate) previous_time: Option<Timestamp>,
     /// The last sequence of the stream, if the stream belongs to an earlier run.
-    pub(crate) last_of_run: Option<Sequence>,
+    pub(crate) final_sequence: Option<Sequence>,
     /// The sequence after the last item.
     pub(crate) end: Sequence,
     /// Alerts and skipped ranges.
@@ -158,7 +158,7 @@ impl Stream {
             stream: self.id,
             first: self.unsent,
             previous_time: previous.map(|(_, time)| time),
-            last_of_run: None,
+            final_sequence: None,
             end: self.unsent,
             items: Vec::new(),
             alerts: 0,
@@ -201,7 +201,7 @@ impl Stream {
                 }
                 Found::GapUntil(until) => {
                     // The next round adds the gap to the batch, as a skipped range.
-                    damaged += self.skip(self.unsent, until, SkipReason::Damaged)
+                    damaged += self.skip(self.unsent, until, SkipReason::Corrupt)
                 }
             }
         }

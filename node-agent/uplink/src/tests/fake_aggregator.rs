@@ -381,7 +381,7 @@ fn response(batch: &v1::Batch, result: Result<u64, u64>) -> v1::ForwardResponse 
             spool_id,
             generation,
             lane,
-            after_milliseconds: 5,
+            delay_millis: 5,
             expected_sequence,
             reason: "busy".to_owned(),
             leader_address: String::new(),

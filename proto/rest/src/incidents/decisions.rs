@@ -50,7 +50,7 @@ string_enum! {
 /// The result of a decision.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
-pub struct Decided {
+pub struct DecisionResult {
     /// The incidents after the decision, in the order of the request.
     pub incidents: Vec<Incident>,
 }

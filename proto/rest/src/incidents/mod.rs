@@ -39,8 +39,8 @@ pub struct Incident {
     pub name: String,
     /// Who or what is behind the alerts.
     pub origin: Origin,
-    /// Key of the incident's row in the queue.
-    pub row: String,
+    /// Key of the incident's group in the queue.
+    pub group: String,
     /// Highest priority among the alerts.
     pub priority: Priority,
     /// Status of the incident.
@@ -153,7 +153,7 @@ pub struct IncidentDetails {
     /// What has happened to the incident apart from its alerts, oldest first.
     pub log: Vec<LogEntry>,
     /// Incidents that may be part of the same activity. At most 50: first those that a login, an
-    /// address, a hash or a URL links, then those of the same row.
+    /// address, a hash or a URL links, then those of the same group.
     pub related: Vec<RelatedIncident>,
     /// Number of related incidents, including those after the first 50.
     pub related_total: usize,
@@ -232,13 +232,13 @@ string_enum! {
     /// node from which this login came. `login_target`: the other incident is a login that came
     /// from the node of this one. `same_address`: both are logins from the same address.
     /// `same_indicator`: both have run the same file or used the same URL, and few others have.
-    /// `same_row`: both are the same activity in different places.
+    /// `same_group`: both are the same activity in different places.
     pub enum Relation {
         LoginSource = "login_source",
         LoginTarget = "login_target",
         SameAddress = "same_address",
         SameIndicator = "same_indicator",
-        SameRow = "same_row",
+        SameGroup = "same_group",
     }
 }
 

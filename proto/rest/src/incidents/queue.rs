@@ -10,16 +10,16 @@ use crate::incidents::IncidentStatus;
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct Queue {
-    /// The open rows, followed by the acknowledged ones. Both are sorted by priority, then by the
-    /// number of tactics, then by their latest alert. If there are too many rows, those of the
+    /// The open groups, followed by the acknowledged ones. Both are sorted by priority, then by the
+    /// number of tactics, then by their latest alert. If there are too many groups, those of the
     /// senders with the most are left out first.
-    pub rows: Vec<QueueRow>,
-    /// How much is open, including the rows that are left out.
+    pub groups: Vec<IncidentGroup>,
+    /// How much is open, including the groups that are left out.
     pub open: QueueCounts,
-    /// How much is acknowledged, including the rows that are left out.
+    /// How much is acknowledged, including the groups that are left out.
     pub acknowledged: QueueCounts,
-    /// The five senders with the most rows that are left out.
-    pub omitted: Vec<OmittedRows>,
+    /// The five senders with the most groups that are left out.
+    pub omitted: Vec<OmittedGroups>,
     /// Whether the whole history was searched. A search is needed only for a condition, or for a
     /// user with a scope.
     pub complete: bool,
@@ -29,31 +29,31 @@ pub struct Queue {
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct QueueCounts {
-    /// Number of rows.
-    pub rows: usize,
-    /// Number of incidents in these rows.
+    /// Number of groups.
+    pub groups: usize,
+    /// Number of incidents in these groups.
     pub incidents: usize,
 }
 
-/// The rows of one sender that a response leaves out.
+/// The groups of one sender that a response leaves out.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
-pub struct OmittedRows {
+pub struct OmittedGroups {
     /// Who has sent the alerts.
     pub sender: Sender,
-    /// Number of rows.
-    pub rows: usize,
+    /// Number of groups.
+    pub groups: usize,
 }
 
-/// A row of the queue: incidents with the same status whose origins differ only in the host, and
+/// An incident group: incidents with the same status whose origins differ only in the host, and
 /// that began with the same rule and program.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
-pub struct QueueRow {
-    /// Key of the row, for the parameter `row` of the list of incidents. An open and an
-    /// acknowledged row can have the same key.
+pub struct IncidentGroup {
+    /// Key of the group, for the parameter `group` of the list of incidents. An open and an
+    /// acknowledged group can have the same key.
     pub key: String,
-    /// Status of all incidents of the row: `open` or `acknowledged`.
+    /// Status of all incidents of the group: `open` or `acknowledged`.
     pub status: IncidentStatus,
     /// The origin as text, such as `www-2, service nginx` or `12 hosts, service nginx`.
     pub name: String,
@@ -65,10 +65,10 @@ pub struct QueueRow {
     pub rules: Vec<QueueRule>,
     /// Number of rules, including those that `rules` leaves out.
     pub rules_total: usize,
-    /// What the first incident of the row began with: the command, and the file or address. It is
+    /// What the first incident of the group began with: the command, and the file or address. It is
     /// empty if the alert is not in the history.
     pub activity: String,
-    /// The first five people who are responsible for incidents of the row.
+    /// The first five people who are responsible for incidents of the group.
     pub assignees: Vec<String>,
     /// When the cluster accepted the first alert.
     pub first_seen: String,
@@ -78,16 +78,16 @@ pub struct QueueRow {
     pub alerts: u64,
     /// Number of findings.
     pub findings: u64,
-    /// Receivers whose notification about the row is pending or has failed.
+    /// Receivers whose notification about the group is pending or has failed.
     pub undelivered: Vec<String>,
-    /// The incidents, beginning with the most severe ones and those with further rules. All rows
-    /// together list about 600 incidents, so a large row lists only some of its own.
+    /// The incidents, beginning with the most severe ones and those with further rules. All groups
+    /// together list about 600 incidents, so a large group lists only some of its own.
     pub incidents: Vec<QueueIncident>,
     /// Number of incidents, including those that `incidents` leaves out.
     pub total: usize,
 }
 
-/// A rule of a row.
+/// A rule of a group.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct QueueRule {
@@ -95,12 +95,12 @@ pub struct QueueRule {
     pub name: String,
     /// Highest priority among its alerts.
     pub priority: Priority,
-    /// Number of incidents with this rule. If it is less than `total` of the row, the other
+    /// Number of incidents with this rule. If it is less than `total` of the group, the other
     /// incidents lack the rule.
     pub incidents: usize,
 }
 
-/// An incident in a row.
+/// An incident in a group.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct QueueIncident {
@@ -108,12 +108,12 @@ pub struct QueueIncident {
     pub id: String,
     /// Revision of the incident, for a decision about it.
     pub revision: u64,
-    /// What tells the incident apart from the others of its row: its host or its workload.
-    pub place: String,
+    /// What tells the incident apart from the others of its group: its host or its workload.
+    pub location: String,
     /// Highest priority among its alerts.
     pub priority: Priority,
     /// When the cluster accepted the latest alert.
     pub last_seen: String,
-    /// The rules of this incident that other incidents of the row lack: the three rarest.
-    pub further_rules: Vec<String>,
+    /// The rules of this incident that other incidents of the group lack: the three rarest.
+    pub additional_rules: Vec<String>,
 }

@@ -6,18 +6,20 @@
 /// is strong evidence of an attack, such as a reverse shell, a downloaded program, a search for
 /// credentials or a cleared log. A silence stores the names, so extending the list doesn't widen
 /// existing silences.
+///
+/// Keep the list in byte order, because it's compared with a silence's sorted rule names.
 pub(super) const RULES: [&str; 11] = [
     "Account created",
-    "Account given a login or rights",
-    "File below /etc written",
-    "Program directory written",
-    "Program removed or renamed",
-    "SSH login key added",
+    "Account granted privileges or login access",
+    "File written under /etc",
+    "SSH authorized keys changed",
     "Scheduled job changed",
     "Sensitive file read by unexpected program",
-    "Service unit or start script changed",
-    "Shell start-up file changed",
+    "Service unit or startup script changed",
+    "Shell startup file changed",
     "Sudo policy changed",
+    "System binary added or changed",
+    "System binary removed or renamed",
 ];
 
 #[cfg(test)]

@@ -95,29 +95,29 @@ pub(crate) async fn push(
     Ok(Json(added))
 }
 
-/// Releases a bundle to its pool without the results of its canary nodes.
-pub(crate) async fn release(
+/// Promotes a bundle to its pool without the results of its canary nodes.
+pub(crate) async fn promote(
     sender: Principal,
     State(api): State<Arc<Api>>,
     Path(version): Path<u64>,
 ) -> Result<Json<rest::Empty>, ApiError> {
-    let change = BundleChange::Release { version };
-    let outdated = "the bundle is already released or withdrawn";
+    let change = BundleChange::Promote { version };
+    let outdated = "the bundle is already promoted or rolled back";
     apply(&api, &sender, change, outdated).await.map(Json)
 }
 
-/// Withdraws a bundle.
+/// Rolls back a bundle.
 pub(crate) async fn rollback(
     sender: Principal,
     State(api): State<Arc<Api>>,
     Path(version): Path<u64>,
     Json(body): Json<rest::Rollback>,
 ) -> Result<Json<rest::Empty>, ApiError> {
-    let change = BundleChange::Withdraw {
+    let change = BundleChange::RollBack {
         version,
         pool: body.pool,
     };
-    apply(&api, &sender, change, "the bundle is already withdrawn")
+    apply(&api, &sender, change, "the bundle is already rolled back")
         .await
         .map(Json)
 }
@@ -233,7 +233,7 @@ fn parse(new: &rest::NewRuleBundle) -> Result<(Bundle, v1::Bundle), ApiError> {
         version: content.version,
         selector: parse_selector("selector", &content.selector)?,
         canary: parse_selector("canary", &content.canary)?,
-        trial_ms: content.trial_seconds.saturating_mul(1000),
+        canary_period_ms: content.canary_period_seconds.saturating_mul(1000),
         comment: new.comment.as_str().into(),
         content: signed.content,
         signature: signed.signature,
@@ -288,16 +288,16 @@ fn describe(
         .current(selector)
         .is_some_and(|current| current.bundle.version == *version);
 
-    // A released bundle is replaced once its pool (the agents that its selector matches) has
-    // another current bundle. The remark has the progress, or the reason for a withdrawal.
-    let (state, remark) = match &rollout.stage {
+    // A promoted bundle is superseded once its pool (the agents that its selector matches) has
+    // another current bundle. The message has the progress, or the reason for a rollback.
+    let (state, message) = match &rollout.stage {
         Stage::Canary => (rest::RolloutState::Canary, progress(&assigned)),
-        Stage::Released(_) if !is_current => (rest::RolloutState::Replaced, String::new()),
-        Stage::Released(_) if rollout.is_on_trial(now) => {
-            (rest::RolloutState::Trial, progress(&assigned))
+        Stage::Promoted(_) if !is_current => (rest::RolloutState::Superseded, String::new()),
+        Stage::Promoted(_) if rollout.is_in_canary_period(now) => {
+            (rest::RolloutState::Verifying, progress(&assigned))
         }
-        Stage::Released(_) => (rest::RolloutState::Active, progress(&assigned)),
-        Stage::Withdrawn(reason) => (rest::RolloutState::Withdrawn, reason.to_string()),
+        Stage::Promoted(_) => (rest::RolloutState::Active, progress(&assigned)),
+        Stage::RolledBack(reason) => (rest::RolloutState::RolledBack, reason.to_string()),
     };
 
     let failures = assigned
@@ -312,7 +312,7 @@ fn describe(
         selector: selector.to_string(),
         canary: canary.to_string(),
         state,
-        remark,
+        message,
         at: rfc3339(rollout.at),
         author: rollout.author.to_string(),
         comment: comment.to_string(),

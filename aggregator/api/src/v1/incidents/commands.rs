@@ -143,7 +143,7 @@ impl<'a> Rows<'a> {
                 return;
             }
             Kind::Connect => |command| &mut command.connections,
-            Kind::Listen => |command| &mut command.listened,
+            Kind::Listen => |command| &mut command.listeners,
             Kind::Dns => |command| &mut command.domains,
             Kind::Write => |command| &mut command.written,
             Kind::ReadSecret => |command| &mut command.secrets,
@@ -265,7 +265,7 @@ fn merge(command: &mut rest::Command, other: rest::Command) {
     add_findings(&mut command.findings, other.findings);
     command.omitted += other.omitted
         + add_all(&mut command.connections, other.connections)
-        + add_all(&mut command.listened, other.listened)
+        + add_all(&mut command.listeners, other.listeners)
         + add_all(&mut command.domains, other.domains)
         + add_all(&mut command.written, other.written)
         + add_all(&mut command.secrets, other.secrets);

@@ -28,7 +28,7 @@ pub(crate) async fn decide(
     State(api): State<Arc<Api>>,
     principal: Principal,
     Json(posted): Json<rest::NewDecision>,
-) -> Result<Json<rest::Decided>, ApiError> {
+) -> Result<Json<rest::DecisionResult>, ApiError> {
     let decision = parse_decision(&posted)?;
     let note = bounded_text("note", posted.note)?.into();
 
@@ -77,7 +77,7 @@ pub(crate) async fn decide(
         .incidents
         .iter()
         .map(|incident| incidents::describe(incident));
-    Ok(Json(rest::Decided {
+    Ok(Json(rest::DecisionResult {
         incidents: described.collect(),
     }))
 }

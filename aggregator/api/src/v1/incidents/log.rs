@@ -23,7 +23,7 @@ fn may_see(entry: &LogEntry, principal: &Principal) -> bool {
         return true;
     };
     principal.access.scope.is_empty()
-        || matches!(&record.requester, Requester::Person { author, .. } if *author == principal.author.to_string())
+        || matches!(&record.requester, Requester::User { author, .. } if *author == principal.author.to_string())
 }
 
 fn describe_entry(entry: &LogEntry, incident: &Incident, principal: &Principal) -> rest::LogEntry {
@@ -53,7 +53,7 @@ fn describe_entry(entry: &LogEntry, incident: &Incident, principal: &Principal) 
     }
     if let IncidentEvent::Responded { record, .. } = &entry.event {
         described.author = Some(record.requester.to_string());
-        if let Requester::Person { note, .. } = &record.requester {
+        if let Requester::User { note, .. } = &record.requester {
             described.note.clone_from(note);
         }
     }

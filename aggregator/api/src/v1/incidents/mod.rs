@@ -23,7 +23,7 @@ use std::sync::Arc;
 use axum::extract::State;
 use schemars::JsonSchema;
 use serde::Deserialize;
-use tiercel_alert::RowKey;
+use tiercel_alert::IncidentGroupKey;
 use tiercel_rest as rest;
 use tiercel_state::{Classification, Incident, IncidentStatus};
 
@@ -49,8 +49,8 @@ pub(crate) struct ListQuery {
     classification: Option<String>,
     /// Only incidents with this assignee.
     assignee: Option<String>,
-    /// Only incidents of the row with this key.
-    row: Option<String>,
+    /// Only incidents of the group with this key.
+    group: Option<String>,
     /// Order: the latest alert first, or as in the queue. Default: `last_seen`.
     #[schemars(extend("enum" = ["last_seen", "priority"]))]
     sort: Option<String>,
@@ -63,7 +63,7 @@ struct Wanted<'a> {
     statuses: Option<Vec<IncidentStatus>>,
     classification: Option<Classification>,
     assignee: Option<&'a str>,
-    row: Option<RowKey>,
+    group: Option<IncidentGroupKey>,
 }
 
 /// Lists incidents. With a condition, only incidents with a matching alert are listed, but each is
@@ -83,7 +83,7 @@ pub(crate) async fn list(
         "status",
         "classification",
         "assignee",
-        "row",
+        "group",
         "sort",
         "cursor",
         "consistency",
@@ -110,13 +110,13 @@ pub(crate) async fn list(
 impl<'a> Wanted<'a> {
     fn parse(parameters: &'a ListQuery) -> Result<Self, ApiError> {
         let classification = given(&parameters.classification).map(incidents::parse_classification);
-        let row = given(&parameters.row).map(incidents::parse_row);
+        let group = given(&parameters.group).map(incidents::parse_group);
 
         Ok(Self {
             statuses: incidents::parse_statuses(parameters.status.as_deref())?,
             classification: classification.transpose()?,
             assignee: given(&parameters.assignee),
-            row: row.transpose()?,
+            group: group.transpose()?,
         })
     }
 
@@ -130,7 +130,9 @@ impl<'a> Wanted<'a> {
             && self
                 .assignee
                 .is_none_or(|wanted| incident.assignee.as_deref() == Some(wanted))
-            && self.row.is_none_or(|wanted| incident.row == wanted)
+            && self
+                .group
+                .is_none_or(|wanted| incident.incident_group == wanted)
     }
 }
 

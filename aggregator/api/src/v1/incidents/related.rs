@@ -21,7 +21,7 @@ use crate::{Api, ApiError};
 
 const HOUR_MS: u64 = 3_600_000;
 
-/// Incidents on the two ends of a login, or of the same row, are related if they are at most this
+/// Incidents on the two ends of a login, or of the same group, are related if they are at most this
 /// far apart.
 const NEAR_MS: u64 = HOUR_MS;
 /// Logins from the same address are related if they are at most this far apart. Without a limit,
@@ -39,7 +39,7 @@ const RELATED_MAX: usize = 50;
 /// The incidents that are related to one incident.
 #[derive(Debug, Default)]
 pub(super) struct Related {
-    /// The first [`RELATED_MAX`] incidents, those of the same row last.
+    /// The first [`RELATED_MAX`] incidents, those of the same group last.
     pub(super) incidents: Vec<rest::RelatedIncident>,
     pub(super) total: usize,
 }
@@ -59,7 +59,7 @@ enum Link {
     },
     SameAddress(IpAddr),
     SameIndicator(rest::Indicator),
-    SameRow,
+    SameGroup,
 }
 
 /// The nodes that have each IP address, as their agents report it.
@@ -78,9 +78,9 @@ pub(super) async fn find(
     api.view.read(&mut |state| {
         let nodes = Nodes::of(state);
         for other in state.incidents().filter(|other| other.id != incident.id) {
-            // That two incidents are in the same row is the weakest link.
+            // That two incidents are in the same group is the weakest link.
             let link = link(incident, other, &nodes);
-            let strong = link.clone().filter(|link| *link != Link::SameRow);
+            let strong = link.clone().filter(|link| *link != Link::SameGroup);
             let same_indicator = shared.remove(&other.id).map(Link::SameIndicator);
             if let Some(link) = strong.or(same_indicator).or(link) {
                 links.insert(other.id, link);
@@ -93,8 +93,8 @@ pub(super) async fn find(
         .await?
         .incidents;
     visible.sort_by_cached_key(|other| {
-        let is_same_row = links[&other.id] == Link::SameRow;
-        (is_same_row, Urgency::of(other), other.id)
+        let is_same_group = links[&other.id] == Link::SameGroup;
+        (is_same_group, Urgency::of(other), other.id)
     });
 
     let shown = shorten(visible.iter().collect(), RELATED_MAX, |other| {
@@ -192,8 +192,9 @@ fn link(this: &Incident, other: &Incident, nodes: &Nodes<'_>) -> Option<Link> {
     }
 
     let shared = addresses(this).find(|own| addresses(other).any(|address| address == *own));
-    let same_row = (is_near && this.row == other.row).then_some(Link::SameRow);
-    shared.map(Link::SameAddress).or(same_row)
+    let same_group =
+        (is_near && this.incident_group == other.incident_group).then_some(Link::SameGroup);
+    shared.map(Link::SameAddress).or(same_group)
 }
 
 /// Returns the addresses from which the login of an incident came. A loopback address means another
@@ -270,8 +271,8 @@ impl Link {
                     format!("also used {}", indicator.value)
                 },
             ),
-            Self::SameRow => (
-                rest::Relation::SameRow,
+            Self::SameGroup => (
+                rest::Relation::SameGroup,
                 "began with the same rule and program".to_owned(),
             ),
         };

@@ -153,7 +153,7 @@ impl Report {
     ) -> Result<rest::RunningProcesses, ApiError> {
         let repetitions = self.repetitions(api).await?;
         Ok(rest::RunningProcesses {
-            knows_all_alerts: self.missing.is_none() && repetitions.next_cursor.is_none(),
+            alerts_complete: self.missing.is_none() && repetitions.next_cursor.is_none(),
             ..running::find(api, principal, &self.known_alerts(&repetitions)).await?
         })
     }

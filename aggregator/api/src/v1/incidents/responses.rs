@@ -91,7 +91,7 @@ pub(crate) async fn respond(
             .running
             .response
             .as_ref()
-            .and_then(|offer| offer.ticket),
+            .and_then(|capabilities| capabilities.ticket),
         action: action.into(),
         target: target.into(),
         pid,
@@ -107,12 +107,16 @@ pub(crate) async fn undo(
     State(api): State<Arc<Api>>,
     principal: Principal,
     Path(incident): Path<String>,
-    Json(new): Json<rest::NewUndo>,
+    Json(new): Json<rest::UndoRequest>,
 ) -> Result<Json<rest::ResponseResult>, ApiError> {
     let host = Host::ask(&api, &principal, &incident, &new.hostname, None).await?;
     let requester = host.requester(&principal, new.reason)?;
 
-    let mut active = host.running.response.iter().flat_map(|offer| &offer.active);
+    let mut active = host
+        .running
+        .response
+        .iter()
+        .flat_map(|capabilities| &capabilities.active);
     let Some(active) = active.find(|active| active.id == new.id) else {
         return Ok(Json(rest::ResponseResult {
             result: rest::ResponseOutcome::Gone,
@@ -249,7 +253,7 @@ impl Host {
             text: decided.text,
             commands: decided.commands,
             processes: decided.processes,
-            caveat: Some(decided.caveat).filter(|it| !it.is_empty()),
+            warning: Some(decided.warning).filter(|it| !it.is_empty()),
         }))
     }
 }

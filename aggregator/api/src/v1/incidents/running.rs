@@ -69,7 +69,7 @@ pub(super) async fn find(
         running.hosts_checked += 1;
         running
             .response
-            .push(describe_offer(api, agent, answer.response));
+            .push(describe_capabilities(api, agent, answer.response));
         running.total += u64::from(answer.total).max(listed.len() as u64);
         running
             .processes
@@ -148,31 +148,38 @@ pub(super) fn parse_process_id(id: &str) -> Option<(u32, u64)> {
     pid.parse().ok().zip(started_boot_nanos.parse().ok())
 }
 
-fn describe_offer(api: &Api, agent: &str, offer: Option<v1::ResponseOffer>) -> rest::HostResponse {
-    let enabled = offer.is_some();
-    let offer = offer.unwrap_or_default();
+fn describe_capabilities(
+    api: &Api,
+    agent: &str,
+    capabilities: Option<v1::ResponseCapabilities>,
+) -> rest::HostResponse {
+    let enabled = capabilities.is_some();
+    let capabilities = capabilities.unwrap_or_default();
 
     let now_micros = api.view.now().0.saturating_mul(1_000);
-    let active = offer.active.into_iter().map(|active| rest::ActiveAction {
-        id: active.id,
-        action: name_of::<Action>(active.action).into(),
-        target: active.target_description,
-        requester: active.requester,
-        expires_at: time_text(
-            now_micros.saturating_add(active.remaining_seconds.saturating_mul(1_000_000)),
-        ),
-    });
+    let active = capabilities
+        .active
+        .into_iter()
+        .map(|active| rest::ActiveAction {
+            id: active.id,
+            action: name_of::<Action>(active.action).into(),
+            target: active.target_description,
+            requester: active.requester,
+            expires_at: time_text(
+                now_micros.saturating_add(active.remaining_seconds.saturating_mul(1_000_000)),
+            ),
+        });
     rest::HostResponse {
         hostname: agent.to_owned(),
         enabled,
-        actions: offer
+        actions: capabilities
             .actions
             .into_iter()
             .flat_map(Action::try_from)
             .map(|action| action.name().into())
             .collect(),
-        dry_run: Some(offer.dry_run).filter(|it| !it.is_empty()),
-        problem: Some(offer.problem).filter(|it| !it.is_empty()),
+        dry_run: Some(capabilities.dry_run).filter(|it| !it.is_empty()),
+        error: Some(capabilities.error).filter(|it| !it.is_empty()),
         active: active.collect(),
     }
 }

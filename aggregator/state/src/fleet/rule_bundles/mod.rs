@@ -1,4 +1,4 @@
-//! Rule bundles: which one each node must use, and when a new one is released or withdrawn.
+//! Rule bundles: which one each node must use, and when a new one is promoted or rolled back.
 
 #[cfg(test)]
 pub(crate) mod tests;
@@ -21,7 +21,7 @@ const BUNDLES_MAX: usize = 64;
 /// Bundles that each pool needs: a new one, the current one, and one for a rollback.
 const NEEDED_PER_POOL: usize = 3;
 
-/// Time in which a released bundle reaches the agents, and their results reach the cluster: three
+/// Time in which a promoted bundle reaches the agents, and their results reach the cluster: three
 /// heartbeats.
 const DELIVERY_MS: u64 = 30_000;
 
@@ -33,8 +33,8 @@ pub struct Bundle {
     pub selector: Matchers,
     /// Selects the nodes of the pool that get the bundle first.
     pub canary: Matchers,
-    /// Duration of the trial on each node.
-    pub trial_ms: u64,
+    /// Duration of the canary period on each node.
+    pub canary_period_ms: u64,
     /// Comment of the author.
     pub comment: Text,
     /// See [`SignedBundle`].
@@ -63,9 +63,9 @@ pub enum Stage {
     /// Only the canary nodes get the bundle.
     Canary,
     /// Since this time, all nodes of the pool get the bundle, unless the pool has a later one.
-    Released(UnixMillis),
+    Promoted(UnixMillis),
     /// No node gets the bundle, for this reason.
-    Withdrawn(Text),
+    RolledBack(Text),
 }
 
 /// The bundle of an agent. Version 0 stands for the rules in its configuration.
@@ -82,7 +82,7 @@ pub struct BundleReport {
 /// The result of a bundle on one agent.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum BundleResult {
-    /// The agent has not loaded the bundle yet, or the trial is running.
+    /// The agent has not loaded the bundle yet, or the canary period is running.
     Pending,
     /// The agent keeps the bundle.
     #[default]
@@ -95,11 +95,11 @@ pub enum BundleResult {
 pub enum BundleChange {
     /// Adds a bundle whose version follows the latest one.
     Push(Bundle),
-    /// Releases a bundle without the results of its canary nodes.
-    Release { version: u64 },
-    Withdraw {
+    /// Promotes a bundle without the results of its canary nodes.
+    Promote { version: u64 },
+    RollBack {
         version: u64,
-        /// Whether all other bundles of its pool are withdrawn too.
+        /// Whether all other bundles of its pool are rolled back too.
         pool: bool,
     },
     /// Stores the report of an agent. The agent is the author of the action.
@@ -124,27 +124,29 @@ impl Bundle {
 }
 
 impl Rollout {
-    /// Whether the bundle is withdrawn if it fails on a node. This time is limited: otherwise an
+    /// Whether the bundle is rolled back if it fails on a node. This time is limited: otherwise an
     /// attacker on one node could remove established rules from all others.
-    pub fn is_on_trial(&self, now: UnixMillis) -> bool {
-        let trial_ms = self.bundle.trial_ms;
+    pub fn is_in_canary_period(&self, now: UnixMillis) -> bool {
+        let canary_period_ms = self.bundle.canary_period_ms;
         match self.stage {
             Stage::Canary => true,
-            Stage::Released(at) => trial_ms > 0 && now < at.plus_ms(trial_ms).plus_ms(DELIVERY_MS),
-            Stage::Withdrawn(_) => false,
+            Stage::Promoted(at) => {
+                canary_period_ms > 0 && now < at.plus_ms(canary_period_ms).plus_ms(DELIVERY_MS)
+            }
+            Stage::RolledBack(_) => false,
         }
     }
 
-    fn is_withdrawn(&self) -> bool {
-        matches!(self.stage, Stage::Withdrawn(_))
+    fn is_rolled_back(&self) -> bool {
+        matches!(self.stage, Stage::RolledBack(_))
     }
 
     fn is_for(&self, labels: &Labels) -> bool {
         let select = |matchers: &Matchers| matchers.iter().all(|matcher| matcher.selects(labels));
         match self.stage {
             Stage::Canary => select(&self.bundle.selector) && select(&self.bundle.canary),
-            Stage::Released(_) => select(&self.bundle.selector),
-            Stage::Withdrawn(_) => false,
+            Stage::Promoted(_) => select(&self.bundle.selector),
+            Stage::RolledBack(_) => false,
         }
     }
 }
@@ -159,13 +161,14 @@ impl RuleBundles {
         self.rollouts.get(&version)
     }
 
-    /// Returns the bundles of a pool that are not withdrawn, the latest first.
+    /// Returns the bundles of a pool that are not rolled back, the latest first.
     pub fn of_pool(&self, selector: &Matchers) -> impl Iterator<Item = &Rollout> {
-        self.iter()
-            .filter(move |rollout| rollout.bundle.selector == *selector && !rollout.is_withdrawn())
+        self.iter().filter(move |rollout| {
+            rollout.bundle.selector == *selector && !rollout.is_rolled_back()
+        })
     }
 
-    /// Returns the latest released bundle of a pool.
+    /// Returns the latest promoted bundle of a pool.
     pub fn current(&self, selector: &Matchers) -> Option<&Rollout> {
         self.of_pool(selector)
             .find(|rollout| rollout.stage != Stage::Canary)
@@ -214,7 +217,7 @@ impl RuleBundles {
     ) -> Result<Option<Change>, UserActionError> {
         match change {
             BundleChange::Push(bundle) => self.push(bundle, author, now).map(Some),
-            BundleChange::Release { version } => {
+            BundleChange::Promote { version } => {
                 let rollout = self
                     .rollouts
                     .get_mut(&version)
@@ -222,20 +225,20 @@ impl RuleBundles {
                 if rollout.stage != Stage::Canary {
                     return Err(UserActionError::Outdated);
                 }
-                rollout.stage = Stage::Released(now);
-                Ok(Some(audit("release", version, "")))
+                rollout.stage = Stage::Promoted(now);
+                Ok(Some(audit("promote", version, "")))
             }
-            BundleChange::Withdraw { version, pool } => {
+            BundleChange::RollBack { version, pool } => {
                 let rollout = self.get(version).ok_or(UserActionError::Unknown)?;
                 let selector = rollout.bundle.selector.clone();
 
                 // A pool is the nodes that one selector chooses. With `pool`, all other bundles
-                // with the same selector are withdrawn too.
+                // with the same selector are rolled back too.
                 let is_selected = |Rollout { bundle, .. }: &Rollout| {
                     bundle.version == version || (pool && bundle.selector == selector)
                 };
-                let withdrawn = self.withdraw(is_selected, &format!("rolled back by {author}"));
-                if withdrawn == 0 {
+                let rolled_back = self.roll_back(is_selected, &format!("rolled back by {author}"));
+                if rolled_back == 0 {
                     return Err(UserActionError::Outdated);
                 }
 
@@ -244,25 +247,25 @@ impl RuleBundles {
                 } else {
                     ""
                 };
-                Ok(Some(audit("withdraw", version, details)))
+                Ok(Some(audit("roll back", version, details)))
             }
             BundleChange::Report(report) => self.set_report(&author.name, report, agents, now),
         }
     }
 
-    /// Releases the bundles whose trial is over and has passed on the canary nodes.
-    pub(crate) fn release_passed(&mut self, agents: &Agents, now: UnixMillis) {
+    /// Promotes the bundles whose canary period is over and has passed on the canary nodes.
+    pub(crate) fn promote_passed(&mut self, agents: &Agents, now: UnixMillis) {
         let passed: Vec<u64> = self
             .iter()
             .filter(|rollout| rollout.stage == Stage::Canary)
-            .filter(|rollout| now >= rollout.at.plus_ms(rollout.bundle.trial_ms))
+            .filter(|rollout| now >= rollout.at.plus_ms(rollout.bundle.canary_period_ms))
             .map(|rollout| rollout.bundle.version)
             .filter(|version| self.has_passed(*version, agents))
             .collect();
         for version in passed {
             self.rollouts
                 .entry(version)
-                .and_modify(|rollout| rollout.stage = Stage::Released(now));
+                .and_modify(|rollout| rollout.stage = Stage::Promoted(now));
         }
     }
 
@@ -282,7 +285,7 @@ impl RuleBundles {
     }
 
     /// Adds a bundle, which must have the next version number. It goes to its canary nodes first,
-    /// or is released at once if it names none.
+    /// or is promoted at once if it names none.
     fn push(
         &mut self,
         bundle: Bundle,
@@ -311,9 +314,9 @@ impl RuleBundles {
         let is_unfinished = |rollout: &Rollout| {
             rollout.stage == Stage::Canary && rollout.bundle.selector == bundle.selector
         };
-        self.withdraw(
+        self.roll_back(
             is_unfinished,
-            &format!("version {version} was pushed before its release"),
+            &format!("version {version} was pushed before this version was promoted"),
         );
 
         let previous = self
@@ -322,7 +325,7 @@ impl RuleBundles {
         let stage = if bundle.canary.iter().next().is_some() {
             Stage::Canary
         } else {
-            Stage::Released(now)
+            Stage::Promoted(now)
         };
         let change = audit("push", version, &bundle.comment);
         self.rollouts.insert(
@@ -344,22 +347,22 @@ impl RuleBundles {
             .any(|needed| needed.bundle.version == bundle.version)
     }
 
-    /// Withdraws the selected bundles, and returns how many of them were not withdrawn before.
-    fn withdraw(&mut self, is_selected: impl Fn(&Rollout) -> bool, reason: &str) -> usize {
+    /// Rolls back the selected bundles, and returns how many of them were not rolled back before.
+    fn roll_back(&mut self, is_selected: impl Fn(&Rollout) -> bool, reason: &str) -> usize {
         let mut count = 0;
         for rollout in self
             .rollouts
             .values_mut()
-            .filter(|rollout| is_selected(rollout) && !rollout.is_withdrawn())
+            .filter(|rollout| is_selected(rollout) && !rollout.is_rolled_back())
         {
-            rollout.stage = Stage::Withdrawn(reason.into());
+            rollout.stage = Stage::RolledBack(reason.into());
             count += 1;
         }
         count
     }
 
-    /// Stores the report of an agent. A failure during the trial withdraws the agent's bundle. A
-    /// success on a canary node may release it.
+    /// Stores the report of an agent. A failure during the canary period rolls back the agent's bundle. A
+    /// success on a canary node may promote it.
     fn set_report(
         &mut self,
         agent: &Text,
@@ -376,12 +379,12 @@ impl RuleBundles {
             return Ok(None);
         };
         match report.result {
-            BundleResult::Failed(reason) if rollout.is_on_trial(now) => {
-                rollout.stage = Stage::Withdrawn(format!("failed on {agent}: {reason}").into());
-                return Ok(Some(audit("withdraw", report.assigned, &reason)));
+            BundleResult::Failed(reason) if rollout.is_in_canary_period(now) => {
+                rollout.stage = Stage::RolledBack(format!("failed on {agent}: {reason}").into());
+                return Ok(Some(audit("roll back", report.assigned, &reason)));
             }
             BundleResult::Passed if rollout.stage == Stage::Canary => {
-                self.release_passed(agents, now)
+                self.promote_passed(agents, now)
             }
             BundleResult::Pending | BundleResult::Passed | BundleResult::Failed(_) => {}
         }

@@ -1,4 +1,4 @@
-//! Rollouts as scripts, with a trial of 60 seconds.
+//! Rollouts as scripts, with a canary period of 60 seconds.
 
 use super::*;
 use crate::tests::ada;
@@ -6,7 +6,7 @@ use crate::{AuthorKind, Command, Reply, State, UserAction};
 
 /// Returns the command of a line such as `push VERSION [SELECTOR [CANARY]]` or
 /// `passed AGENT VERSION`. `SELECTOR` and `CANARY` are matchers separated by commas, or `all` for
-/// none. `trying`, `passed` and `flooded` are reports of an agent about the trial of a bundle.
+/// none. `trying`, `passed` and `flooded` are reports of an agent about the canary period of a bundle.
 pub(crate) fn command(at: UnixMillis, verb: &str, words: &[&str]) -> Command {
     let number = |position: usize| words[position].parse().unwrap();
     let matchers = |position: usize| {
@@ -34,17 +34,17 @@ pub(crate) fn command(at: UnixMillis, verb: &str, words: &[&str]) -> Command {
                 version: number(0),
                 selector: matchers(1),
                 canary: matchers(2),
-                trial_ms: 60_000,
+                canary_period_ms: 60_000,
                 comment: "comment".into(),
                 content: "content".into(),
                 signature: "signature".into(),
             };
             (ada(), BundleChange::Push(bundle))
         }
-        "release" => (ada(), BundleChange::Release { version: number(0) }),
-        "withdraw" => (
+        "promote" => (ada(), BundleChange::Promote { version: number(0) }),
+        "rollback" => (
             ada(),
-            BundleChange::Withdraw {
+            BundleChange::RollBack {
                 version: number(0),
                 pool: words.contains(&"pool"),
             },
@@ -98,7 +98,7 @@ fn check(script: &str) -> State {
 }
 
 #[test]
-fn bundle_is_released_when_all_running_canary_nodes_have_passed() {
+fn bundle_is_promoted_when_all_running_canary_nodes_have_passed() {
     for last in ["passed b 2", "stopped b"] {
         check(&format!(
             "0 heartbeat a
@@ -123,15 +123,15 @@ fn bundle_without_canary_nodes_waits_for_an_operator() {
         "0 push 1 all canary=typo
          900 heartbeat a
          900 node => 0
-         900 release 1
+         900 promote 1
          900 node => 1
-         900 withdraw 1
-         900 release 1 => Outdated",
+         900 rollback 1
+         900 promote 1 => Outdated",
     );
 }
 
 #[test]
-fn failure_withdraws_a_bundle_only_during_its_trial() {
+fn failure_rolls_back_a_bundle_only_during_its_canary_period() {
     let state = check(
         "0 push 1
          90 flooded a 1
@@ -145,7 +145,7 @@ fn failure_withdraws_a_bundle_only_during_its_trial() {
     );
     assert_eq!(
         state.rule_bundles().get(3).unwrap().stage,
-        Stage::Withdrawn("failed on a: too many alerts".into())
+        Stage::RolledBack("failed on a: too many alerts".into())
     );
     assert_eq!(
         state.audit_log().next().unwrap().author.to_string(),
@@ -166,22 +166,22 @@ fn node_belongs_to_the_most_specific_pool() {
          0 node zone=c => 4
          0 push 5 gpu=yes
          0 node gpu=yes => 5
-         0 withdraw 5 pool
+         0 rollback 5 pool
          0 node gpu=yes => 4",
     );
 }
 
 #[test]
-fn rollback_skips_a_bundle_that_was_never_released() {
+fn rollback_skips_a_bundle_that_was_never_promoted() {
     check(
         "0 push 1
          0 push 2 all canary=yes
          0 push 2 => Outdated
          0 push 3
-         0 withdraw 3
+         0 rollback 3
          0 node canary=yes => 1
-         0 withdraw 3 => Outdated
-         0 withdraw 4 => Unknown",
+         0 rollback 3 => Outdated
+         0 rollback 4 => Unknown",
     );
 }
 

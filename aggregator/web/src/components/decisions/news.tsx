@@ -55,10 +55,10 @@ export async function loadNews(subject: Subject): Promise<News | null> {
   };
 }
 
-/** Loads the incidents of a subject. For a row, the result can also have further incidents. */
-async function loadIncidents({ row, incidents }: Subject): Promise<Incident[]> {
-  if (row) {
-    const search = { row: row.key, status: "open,acknowledged", limit: LOADED_MAX };
+/** Loads the incidents of a subject. For a group, the result can also have further incidents. */
+async function loadIncidents({ group, incidents }: Subject): Promise<Incident[]> {
+  if (group) {
+    const search = { group: group.key, status: "open,acknowledged", limit: LOADED_MAX };
     return (await get<Incidents>(query("/v1/incidents", search))).incidents;
   }
 

@@ -51,7 +51,7 @@ export function ResolveDialog(props: { subject: Subject; onClose: () => void }) 
     return !hasSilence || change(what, "POST", "/v2/silences", { ...silence, comment: note });
   };
 
-  const unlisted = (subject.row?.total ?? 0) - subject.incidents.length;
+  const unlisted = (subject.group?.total ?? 0) - subject.incidents.length;
 
   return (
     <DecisionDialog
@@ -66,7 +66,7 @@ export function ResolveDialog(props: { subject: Subject; onClose: () => void }) 
       <p class="field quiet">
         A decision ends with its incident: the next unsilenced alert begins a new one.
         {unlisted > 0 &&
-          ` This decision covers ${count(subject.incidents.length)} incidents of the row, and the other ${count(unlisted)} stay in the queue.`}
+          ` This decision covers ${count(subject.incidents.length)} incidents of the group, and the other ${count(unlisted)} stay in the queue.`}
       </p>
       <fieldset class="field resolutions">
         <legend class="vh">Resolution</legend>

@@ -6,7 +6,7 @@ import { count, visible } from "../../format";
 import { Notice } from "../states";
 import type { Subject } from "./subject";
 
-/** The agents of this many incidents are asked. A large row has the same activity everywhere. */
+/** The agents of this many incidents are asked. A large group has the same activity everywhere. */
 const CHECKED_MAX = 10;
 
 /** This many processes are named. */
@@ -46,7 +46,7 @@ export function StillRunning({ subject }: { subject: Subject }) {
 
   const isUnknown =
     ids.length < subject.incidents.length ||
-    checks.some((check) => !check?.knows_all_alerts || check.missing.length > 0);
+    checks.some((check) => !check?.alerts_complete || check.missing.length > 0);
   return (
     <p class="field dim">
       {isUnknown

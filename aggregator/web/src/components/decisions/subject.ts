@@ -6,7 +6,7 @@
  * its author has not seen.
  */
 import { change } from "../../api/client";
-import type { Decided, Incident, NewDecision, QueueRow } from "../../api/types";
+import type { DecisionResult, Incident, IncidentGroup, NewDecision } from "../../api/types";
 import { plural } from "../../format";
 
 export type SeenIncident = Pick<Incident, "id" | "revision" | "last_seen">;
@@ -14,8 +14,8 @@ export type SeenIncident = Pick<Incident, "id" | "revision" | "last_seen">;
 export interface Subject {
   name: string;
   incidents: SeenIncident[];
-  /** The row of the queue, if the subject is one. A large row lists only some of its incidents. */
-  row?: Pick<QueueRow, "key" | "total">;
+  /** The incident group, if the subject is one. A large group lists only some of its incidents. */
+  group?: Pick<IncidentGroup, "key" | "total">;
 }
 
 export function subjectOfIncidents(incidents: Incident[]): Subject {
@@ -24,11 +24,11 @@ export function subjectOfIncidents(incidents: Incident[]): Subject {
   return { name, incidents };
 }
 
-export function subjectOfRow(row: QueueRow): Subject {
+export function subjectOfGroup(group: IncidentGroup): Subject {
   return {
-    name: row.name,
-    incidents: row.incidents,
-    row,
+    name: group.name,
+    incidents: group.incidents,
+    group,
   };
 }
 
@@ -43,7 +43,7 @@ export function requestFor({ incidents }: Subject, decision: Decision) {
 }
 
 /** Sends a decision. Returns `null` if it failed; the page then shows the reason. */
-export function decide(subject: Subject, decision: Decision): Promise<Decided | null> {
+export function decide(subject: Subject, decision: Decision): Promise<DecisionResult | null> {
   const verb = decision.action === "comment" ? "add the note to" : decision.action;
   const object = subject.incidents.length === 1 ? "the incident" : "the incidents";
   return change(`${verb} ${object}`, "POST", DECISIONS_PATH, requestFor(subject, decision));

@@ -312,7 +312,7 @@ function Details({ agent }: { agent: Agent }) {
         <dt>Missing hooks</dt>
         <dd>{agent.missing_hooks.join(", ") || "none"}</dd>
         <dt>BPF programs</dt>
-        <dd class="mono">{agent.programs_sha256.slice(0, 6)}</dd>
+        <dd class="mono">{agent.bpf_programs_sha256.slice(0, 6)}</dd>
       </dl>
       <div>
         {agent.components.map(({ name, state, reason, since }) => (

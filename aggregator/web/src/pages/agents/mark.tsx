@@ -2,7 +2,7 @@ import type { AgentState } from "./state";
 
 const SHAPES: Record<AgentState, string> = {
   offline: "M0 0h10v10H0z",
-  refused: "M0 0h10v10H0zM4 2h2v6H4z",
+  rejected: "M0 0h10v10H0zM4 2h2v6H4z",
   failed: "M0 0h10v10H0zM2 4h6v2H2z",
   degraded: "M.5.5h9v9h-9zM1 9L9 1v8z",
   dropping: "M.5.5h9v9h-9zM5 1h4v8H5z",

@@ -4,7 +4,7 @@ import { visible } from "../../format";
 
 export const STATES = [
   ["offline", "offline"],
-  ["refused", "refused"],
+  ["rejected", "rejected"],
   ["failed", "failed"],
   ["degraded", "degraded"],
   ["dropping", "dropping events"],
@@ -52,7 +52,7 @@ export function describe(agent: Agent, state: AgentState, version: string): stri
   switch (state) {
     case "offline":
       return "No heartbeat. Check the node and its network.";
-    case "refused":
+    case "rejected":
     case "failed":
     case "degraded":
       return visible(agent.components.map(({ name, reason }) => `${name}: ${reason}`).join("; "));

@@ -15,10 +15,10 @@ const PERIODS: [string, string][] = [
   ["30days", "Last 30 days"],
 ];
 
-/** Lists who changed what. The filters for author (`by`) and period (`since`) are in the URL. */
+/** Lists who changed what. The filters for author (`author`) and period (`since`) are in the URL. */
 export function AuditPage() {
   const log = useData<AuditLog>(
-    query("/v1/audit", { by: param("by"), since: param("since") }),
+    query("/v1/audit", { author: param("author"), since: param("since") }),
     REFRESH_MS,
   );
 
@@ -31,8 +31,8 @@ export function AuditPage() {
           <input
             aria-label="Author"
             placeholder="Author"
-            value={param("by")}
-            onChange={(event) => replaceParams({ by: event.currentTarget.value.trim() })}
+            value={param("author")}
+            onChange={(event) => replaceParams({ author: event.currentTarget.value.trim() })}
           />
           <select
             aria-label="Period"

@@ -1,15 +1,15 @@
-/** The page of the cluster: the health of its nodes, the accounting of alerts, and the audit log. */
+/** The page of the cluster: the health of its members, the accounting of alerts, and the audit log. */
 import type { ComponentChildren } from "preact";
 import { useState } from "preact/hooks";
 import { change } from "../../api/client";
 import { useData } from "../../api/data";
 import { may } from "../../api/session";
-import type { AuditLog, Counters, HealthReport, NodeHealth, Status } from "../../api/types";
+import type { AuditLog, Counters, HealthReport, MemberHealth, Status } from "../../api/types";
 import { Loaded } from "../../components/states";
 import { Strip } from "../../components/strip";
 import { count, duration, moment, plural, visible } from "../../format";
 import { href } from "../../url";
-import { AddNode } from "./add-node";
+import { AddMember } from "./add-member";
 import "./cluster.css";
 
 const REFRESH_MS = 10_000;
@@ -24,7 +24,7 @@ export function ClusterPage() {
   const status = useData<Status>("/v1/status", REFRESH_MS);
   return (
     <main class="page cluster" tabIndex={0}>
-      <Loaded data={health}>{(report) => <Nodes report={report} status={status.value} />}</Loaded>
+      <Loaded data={health}>{(report) => <Members report={report} status={status.value} />}</Loaded>
       <div class="columns">
         <Accounting />
         <Audit />
@@ -33,38 +33,38 @@ export function ClusterPage() {
   );
 }
 
-function headline({ nodes, voters, majority }: HealthReport, status: Status | null): string {
+function headline({ members, voters, quorum }: HealthReport, status: Status | null): string {
   if (status && status.leader === null) return "The cluster has no leader";
 
-  const reachable = nodes.filter((node) => node.voter && node.reachable).length;
-  const tolerated = Math.max(0, reachable - majority);
+  const reachable = members.filter((member) => member.voter && member.reachable).length;
+  const tolerated = Math.max(0, reachable - quorum);
   const spare = ["no", "one", "two", "three"][tolerated] ?? String(tolerated);
-  const failures = tolerated <= 1 ? "node failure" : "node failures";
+  const failures = tolerated <= 1 ? "member failure" : "member failures";
 
   if (reachable < voters)
-    return `${plural(voters - reachable, "node")} unavailable, tolerates ${spare} further ${failures}`;
+    return `${plural(voters - reachable, "member")} unavailable, tolerates ${spare} further ${failures}`;
   return `Cluster healthy, tolerates ${spare} ${failures}`;
 }
 
 /**
- * The table of members with the warnings about them. Nodes that were added but have not joined yet
+ * The table of members with the warnings about them. Members that were added but have not joined yet
  * come last.
  */
-function Nodes({ report, status }: { report: HealthReport; status: Status | null }) {
+function Members({ report, status }: { report: HealthReport; status: Status | null }) {
   const [isAdding, setAdding] = useState(false);
-  const reachableCount = report.nodes.filter(({ reachable }) => reachable).length;
+  const reachableCount = report.members.filter(({ reachable }) => reachable).length;
 
   return (
     <>
       <div class="page-head">
         <h1>{headline(report, status)}</h1>
         <span class="dim">
-          {reachableCount} of {plural(report.nodes.length, "node")} reachable
+          {reachableCount} of {plural(report.members.length, "member")} reachable
         </span>
         <span class="end">
           {may("manage_members") && (
             <button type="button" onClick={() => setAdding(true)}>
-              Add node
+              Add member
             </button>
           )}
           {may("backup") && (
@@ -74,11 +74,11 @@ function Nodes({ report, status }: { report: HealthReport; status: Status | null
           )}
         </span>
       </div>
-      {isAdding && <AddNode onClose={() => setAdding(false)} />}
+      {isAdding && <AddMember onClose={() => setAdding(false)} />}
       <table>
         <thead>
           <tr>
-            <th class="name">Node</th>
+            <th class="name">Member</th>
             <th class="role">Role</th>
             <th class="only-wide">Version</th>
             <th class="num">Lag</th>
@@ -96,8 +96,8 @@ function Nodes({ report, status }: { report: HealthReport; status: Status | null
           </tr>
         </thead>
         <tbody>
-          {report.nodes.map((node) => (
-            <NodeRow key={node.id} node={node} report={report} status={status} />
+          {report.members.map((member) => (
+            <MemberRow key={member.id} member={member} report={report} status={status} />
           ))}
           {status?.joining.map(({ id, name, raft }) => (
             <tr key={id}>
@@ -135,21 +135,21 @@ function formatMicroseconds(us: number | null | undefined): string {
  * use, clock skew, time left of its certificate, and agents. `Value` is a cell that is highlighted
  * unless it `isNormal`; the constants are the limits of the normal range.
  */
-function NodeRow({
-  node,
+function MemberRow({
+  member,
   report,
   status,
 }: {
-  node: NodeHealth;
+  member: MemberHealth;
   report: HealthReport;
   status: Status | null;
 }) {
-  const highestIndex = Math.max(...report.nodes.map(({ applied_index }) => applied_index ?? 0));
-  const isLeader = status?.leader === node.id;
+  const highestIndex = Math.max(...report.members.map(({ applied_index }) => applied_index ?? 0));
+  const isLeader = status?.leader === member.id;
   const name =
-    node.name ?? status?.members.find(({ id }) => id === node.id)?.name ?? `node ${node.id}`;
+    member.name ?? status?.members.find(({ id }) => id === member.id)?.name ?? `member ${member.id}`;
 
-  if (!node.reachable) {
+  if (!member.reachable) {
     return (
       <tr>
         <td>
@@ -157,20 +157,20 @@ function NodeRow({
         </td>
         <td class="bad">unavailable</td>
         <td colSpan={11} class="quiet">
-          {visible(node.error ?? "")}
+          {visible(member.error ?? "")}
         </td>
       </tr>
     );
   }
 
-  const otherRole = node.voter ? "follower" : "learner";
+  const otherRole = member.voter ? "follower" : "learner";
   const role = isLeader ? "leader" : otherRole;
-  const certificateLeft = node.certificate_ends_at
-    ? Date.parse(node.certificate_ends_at) - Date.now()
+  const certificateLeft = member.certificate_expires_at
+    ? Date.parse(member.certificate_expires_at) - Date.now()
     : null;
-  const leaderVersion = report.nodes.find(({ id }) => id === status?.leader)?.version;
-  // Round trips and clock skews are measured from the node that made the report.
-  const isReporter = node.id === report.asked;
+  const leaderVersion = report.members.find(({ id }) => id === status?.leader)?.version;
+  // Round trips and clock skews are measured from the member that made the report.
+  const isReporter = member.id === report.reported_by;
 
   return (
     <tr>
@@ -178,33 +178,33 @@ function NodeRow({
         <b>{visible(name)}</b>
       </td>
       <td class={isLeader ? "" : "quiet"}>{role}</td>
-      <Value isNormal={!leaderVersion || node.version === leaderVersion}>{node.version}</Value>
-      <td class="num quiet">{count(Math.max(0, highestIndex - (node.applied_index ?? 0)))}</td>
-      <Value isNumber>{isReporter ? "–" : formatMicroseconds(node.round_trip_us)}</Value>
-      <Trend values={node.log_write_trend_us} unit="µs" />
-      <Value isNumber isNormal={(node.log_write_p99_us ?? 0) < FSYNC_US}>
-        {formatMicroseconds(node.log_write_p99_us)}
+      <Value isNormal={!leaderVersion || member.version === leaderVersion}>{member.version}</Value>
+      <td class="num quiet">{count(Math.max(0, highestIndex - (member.applied_index ?? 0)))}</td>
+      <Value isNumber>{isReporter ? "–" : formatMicroseconds(member.round_trip_us)}</Value>
+      <Trend values={member.log_write_trend_us} unit="µs" />
+      <Value isNumber isNormal={(member.log_write_p99_us ?? 0) < FSYNC_US}>
+        {formatMicroseconds(member.log_write_p99_us)}
       </Value>
-      <Trend values={node.disk_used_trend_percent} unit="%" highest={100} />
-      <Value isNumber isNormal={(node.disk_used_percent ?? 0) < DISK_PERCENT}>
-        {node.disk_used_percent === null ? "–" : `${node.disk_used_percent} %`}
+      <Trend values={member.disk_used_trend_percent} unit="%" highest={100} />
+      <Value isNumber isNormal={(member.disk_used_percent ?? 0) < DISK_PERCENT}>
+        {member.disk_used_percent === null ? "–" : `${member.disk_used_percent} %`}
       </Value>
-      <Value isNumber isNormal={Math.abs(node.clock_skew_ms) < SKEW_MS}>
-        {isReporter ? "–" : `${node.clock_skew_ms} ms`}
+      <Value isNumber isNormal={Math.abs(member.clock_skew_ms) < SKEW_MS}>
+        {isReporter ? "–" : `${member.clock_skew_ms} ms`}
       </Value>
       <Value isNumber isNormal={certificateLeft === null || certificateLeft > CERTIFICATE_MS}>
         {certificateLeft === null ? "–" : duration(certificateLeft)}
       </Value>
-      <Value isNumber>{node.agents === null ? "–" : count(node.agents)}</Value>
+      <Value isNumber>{member.agents === null ? "–" : count(member.agents)}</Value>
       <td class="num">
-        {may("manage_members") && node.voter && !isLeader && (
+        {may("manage_members") && member.voter && !isLeader && (
           <button
             type="button"
             class="link"
-            title="Make this node the leader"
+            title="Make this member the leader"
             onClick={() =>
               change("transfer leadership", "POST", "/v1/cluster/transfer-leadership", {
-                to: node.id,
+                to: member.id,
               })
             }
           >

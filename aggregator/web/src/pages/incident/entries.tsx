@@ -156,7 +156,7 @@ function Effects({ command }: { command: Command }) {
     ["read", command.secrets],
     ["resolved", command.domains],
     ["connected to", command.connections],
-    ["listened on", command.listened],
+    ["listened on", command.listeners],
     ["wrote", command.written],
   ] as const;
   const used = lists.filter(([, items]) => items.length > 0);
@@ -187,11 +187,11 @@ function Finding({ entry, command, details }: FindingProps) {
   const selection = silenced ? "outcome = silenced" : `incident = ${incident.id}`;
 
   // The file or address of the alert is shown unless the command already has it.
-  const { secrets, connections, listened, written } = command;
+  const { secrets, connections, listeners, written } = command;
   const isNamed =
     !object ||
     command.command.includes(object) ||
-    [secrets, connections, listened, written].some((list) => list.includes(object));
+    [secrets, connections, listeners, written].some((list) => list.includes(object));
 
   const tactics = alert.tags
     .filter((tag) => tag.startsWith("mitre_"))

@@ -103,8 +103,8 @@ function Found({ search: { summary, matches, searched, missing } }: { search: Ac
   const add = (doubt: string, host: string) =>
     doubts.set(doubt, [...(doubts.get(doubt) ?? []), host]);
   for (const { hostname, reason } of missing) add(`Not searched (${reason})`, hostname);
-  for (const { hostname, limits } of searched)
-    for (const limit of limits) add(`Searched in part (${limit})`, hostname);
+  for (const { hostname, warnings } of searched)
+    for (const warning of warnings) add(`Searched in part (${warning})`, hostname);
 
   return (
     <div class="found">

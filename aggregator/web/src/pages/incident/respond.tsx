@@ -154,7 +154,7 @@ function abortable() {
 }
 
 function Preview({ preview, effect }: { preview: ResponseResult; effect: string }) {
-  const { result, text, commands, processes, caveat } = preview;
+  const { result, text, commands, processes, warning } = preview;
   if (result !== "would_apply") return <p class="bad">The host {visible(text)}.</p>;
 
   return (
@@ -174,7 +174,7 @@ function Preview({ preview, effect }: { preview: ResponseResult; effect: string 
         )}
       </ul>
       <p class="quiet">
-        {effect} {caveat && visible(caveat)}
+        {effect} {warning && visible(warning)}
       </p>
     </>
   );
@@ -229,7 +229,7 @@ export function HostState({
 function limitOf(host: HostResponse, processes: RunningProcess[]) {
   const own = processes.filter(({ hostname }) => hostname === host.hostname);
   if (own.length === 0) return null;
-  if (host.problem) return `${visible(host.problem)}.`;
+  if (host.error) return `${visible(host.error)}.`;
 
   if (host.actions.length === 0)
     return (

@@ -69,13 +69,13 @@ const COLUMNS: Column<Incident>[] = [
   },
 ];
 
-/** The filters are in the URL: `status`, `verdict`, `assignee`, and `row` for a row of the queue. */
+/** The filters are in the URL: `status`, `verdict`, `assignee`, and `group` for an incident group. */
 export function IncidentsPage() {
   const filters = {
     status: param("status"),
     classification: param("verdict"),
     assignee: param("assignee"),
-    row: param("row"),
+    group: param("group"),
     sort: param("sort"),
   };
   const idOf = ({ id }: Incident) => id;
@@ -96,10 +96,10 @@ export function IncidentsPage() {
       <main class="incidents-page">
         <div class="page-head">
           <h1>{pages.value ? plural(pages.value.total, "incident") : "Incidents"}</h1>
-          {param("row") && (
+          {param("group") && (
             <span class="quiet">
-              of one row of the queue{" "}
-              <button type="button" class="link" onClick={() => setParams({ row: null })}>
+              of one incident group{" "}
+              <button type="button" class="link" onClick={() => setParams({ group: null })}>
                 Show all
               </button>
             </span>
@@ -191,7 +191,7 @@ function Filters({ incidents }: { incidents: Incident[] }) {
 }
 
 function NoIncidents() {
-  const filters = ["q", "status", "verdict", "assignee", "row"];
+  const filters = ["q", "status", "verdict", "assignee", "group"];
   if (filters.every((name) => !param(name))) {
     return (
       <Message title="No incidents in this time range">

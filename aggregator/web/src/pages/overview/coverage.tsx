@@ -1,5 +1,5 @@
 /**
- * Shows which agents, receivers and cluster nodes do not work, so that the reader can tell whether
+ * Shows which agents, receivers and cluster members do not work, so that the reader can tell whether
  * "no alerts" means "no attack".
  */
 
@@ -78,7 +78,7 @@ export function Coverage() {
               )}
             </dd>
             <Names label="Offline" state="offline" agents={agents} />
-            <Names label="Refused" state="refused" agents={agents} />
+            <Names label="Rejected" state="rejected" agents={agents} />
             <Names label="Failed" state="failed" agents={connected} />
             <Names label="Degraded" state="degraded" agents={connected} />
             <dt>Events dropped</dt>
@@ -102,7 +102,7 @@ export function Coverage() {
         )}
         {status && (
           <>
-            <dt>Cluster nodes</dt>
+            <dt>Cluster members</dt>
             <dd>
               <a
                 href={href("/cluster")}

@@ -6,9 +6,9 @@ import { useEffect, useRef, useState } from "preact/hooks";
 import { PRIORITIES } from "../../api/alerts";
 import { query, revision } from "../../api/client";
 import { type Data, useData } from "../../api/data";
-import type { Agents, QueueRow, Queue as QueueType } from "../../api/types";
+import type { Agents, IncidentGroup, Queue as QueueType } from "../../api/types";
 import { useDecisionKeys } from "../../components/decisions";
-import { subjectOfRow } from "../../components/decisions/subject";
+import { subjectOfGroup } from "../../components/decisions/subject";
 import { Loaded, Message } from "../../components/states";
 import { count, plural, visible } from "../../format";
 import { useKeys } from "../../keys";
@@ -24,21 +24,21 @@ const WITH_ARTIFACTS_MAX = 3;
 /** About one screen of rows. These rows are drawn first, so that the page appears quickly. */
 const FIRST_ROWS = 20;
 
-/** A row of the queue, with its place on the page. */
+/** An incident group, with its place on the page. */
 export interface Line {
   /** The key includes the status, so it changes when the row moves to the other section. */
   key: string;
-  row: QueueRow;
+  group: IncidentGroup;
   /** The row has left its section, and is shown only so that the rows below it do not move. */
   isGone?: boolean;
 }
 
 function linesOf(queue: QueueType): Line[] {
-  return queue.rows.map((row) => ({ key: `${row.status} ${row.key}`, row }));
+  return queue.groups.map((group) => ({ key: `${group.status} ${group.key}`, group }));
 }
 
-/** Returns whether the current row has an incident or a finding that the shown row lacks. */
-function hasNews(shown: QueueRow, current: QueueRow): boolean {
+/** Returns whether the current group has an incident or a finding that the shown group lacks. */
+function hasNews(shown: IncidentGroup, current: IncidentGroup): boolean {
   const revisions = new Map(shown.incidents.map(({ id, revision }) => [id, revision]));
   return current.incidents.some(({ id, revision }) => revisions.get(id) !== revision);
 }
@@ -52,7 +52,7 @@ export function keepPlaces(shown: Line[], current: Line[]): Line[] {
   return shown.map((line) => {
     const updated = current.find(({ key }) => key === line.key);
     if (!updated) return { ...line, isGone: true };
-    return hasNews(line.row, updated.row) ? { key: line.key, row: line.row } : updated;
+    return hasNews(line.group, updated.group) ? { key: line.key, group: line.group } : updated;
   });
 }
 
@@ -91,7 +91,7 @@ function useSteadyLines(queue: Data<QueueType>, section: { current: HTMLElement 
 
   // Only lines that need a decision count as held, not those that are already acknowledged.
   const held = current.filter(
-    ({ row }) => row.status === "open" && !lines.some((line) => line.row === row),
+    ({ group }) => group.status === "open" && !lines.some((line) => line.group === group),
   );
   const showHeld = () => {
     shown.current.lines = current;
@@ -108,23 +108,23 @@ export function Queue() {
   // New lines are held back while the user points at the table, so that its rows do not move.
   const { lines, held, showHeld } = useSteadyLines(queue, section);
   const highestHeld = PRIORITIES.find((priority) =>
-    held.some(({ row }) => row.priority === priority),
+    held.some(({ group }) => group.priority === priority),
   );
   useKeys({ ".": showHeld });
 
   const incidents = queue.value?.open.incidents ?? 0;
-  const rowCount = queue.value?.open.rows ?? 0;
+  const groupCount = queue.value?.open.groups ?? 0;
   const inProgress = queue.value?.acknowledged.incidents ?? 0;
 
   useEffect(() => {
-    document.title = `${rowCount ? `(${rowCount}) ` : ""}Overview - Tiercel`;
-  }, [rowCount]);
+    document.title = `${groupCount ? `(${groupCount}) ` : ""}Overview - Tiercel`;
+  }, [groupCount]);
 
   return (
     <section ref={section}>
       <div class="page-head">
         <h1>{queue.value ? plural(incidents, "open incident") : "Queue"}</h1>
-        {rowCount < incidents && <span class="quiet">in {plural(rowCount, "row")}</span>}
+        {groupCount < incidents && <span class="quiet">in {plural(groupCount, "group")}</span>}
         {inProgress > 0 && (
           <button
             type="button"
@@ -184,14 +184,14 @@ function Table({ lines, queue }: { lines: Line[]; queue: QueueType }) {
   // has moved to that position.
   const [selected, select] = useState("");
   const cursor = lines.findIndex(({ key }) => key === selected);
-  const current = lines[cursor]?.isGone ? undefined : lines[cursor]?.row;
+  const current = lines[cursor]?.isGone ? undefined : lines[cursor]?.group;
 
   const move = (by: number) => () => {
     const index = Math.max(0, Math.min(lines.length - 1, cursor + by));
     document.querySelector<HTMLElement>(`.queue [data-index="${index}"]`)?.focus();
   };
   useKeys({ j: move(1), k: move(-1), ArrowDown: move(1), ArrowUp: move(-1) });
-  useDecisionKeys(current ? subjectOfRow(current) : null);
+  useDecisionKeys(current ? subjectOfGroup(current) : null);
 
   // The first render shows only FIRST_ROWS rows. The other rows follow in a second render.
   const [isDrawn, setDrawn] = useState(false);
@@ -208,7 +208,7 @@ function Table({ lines, queue }: { lines: Line[]; queue: QueueType }) {
       </colgroup>
       {SECTIONS.map((status) => {
         const sectionLines = lines.filter(
-          ({ row }, index) => row.status === status && (isDrawn || index < FIRST_ROWS),
+          ({ group }, index) => group.status === status && (isDrawn || index < FIRST_ROWS),
         );
         return (
           <tbody key={status} class={status}>
@@ -224,7 +224,7 @@ function Table({ lines, queue }: { lines: Line[]; queue: QueueType }) {
               return (
                 <Row
                   key={line.key}
-                  row={line.row}
+                  group={line.group}
                   isGone={line.isGone ?? false}
                   index={index}
                   showsNewPrograms={isDrawn && index < WITH_ARTIFACTS_MAX}
@@ -232,7 +232,7 @@ function Table({ lines, queue }: { lines: Line[]; queue: QueueType }) {
                 />
               );
             })}
-            <OmittedRows queue={queue} status={status} />
+            <OmittedGroups queue={queue} status={status} />
           </tbody>
         );
       })}
@@ -240,17 +240,17 @@ function Table({ lines, queue }: { lines: Line[]; queue: QueueType }) {
   );
 }
 
-/** Says how many rows of a section the response has left out, and whose rows these mostly are. */
-function OmittedRows({ queue, status }: { queue: QueueType; status: (typeof SECTIONS)[number] }) {
-  const omitted = queue[status].rows - queue.rows.filter((row) => row.status === status).length;
+/** Says how many groups of a section the response has left out, and whose groups these mostly are. */
+function OmittedGroups({ queue, status }: { queue: QueueType; status: (typeof SECTIONS)[number] }) {
+  const omitted = queue[status].groups - queue.groups.filter((group) => group.status === status).length;
   if (omitted <= 0) return null;
 
-  const senders = queue.omitted.map(({ sender, rows }) => `${sender.name} (${count(rows)})`);
+  const senders = queue.omitted.map(({ sender, groups }) => `${sender.name} (${count(groups)})`);
   return (
     <tr class="heading">
       <td colSpan={5}>
         <p class="dim">
-          {plural(omitted, "more row")}
+          {plural(omitted, "more group")}
           {status === "open" && senders.length > 0 && `, most from ${visible(senders.join(", "))}`}.{" "}
           <a href={href(link("/incidents", { q: param("q"), status, sort: "priority" }))}>
             List all {status} incidents

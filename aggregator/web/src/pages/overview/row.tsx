@@ -1,32 +1,32 @@
-/** One row of the queue: an incident, or several whose origins differ only in the host. */
+/** One incident group: an incident, or several whose origins differ only in the host. */
 import { Fragment } from "preact";
 import { useState } from "preact/hooks";
 import { labelOf, priorityClass } from "../../api/alerts";
 import { may } from "../../api/session";
-import type { QueueIncident, QueueRow } from "../../api/types";
+import type { IncidentGroup, QueueIncident } from "../../api/types";
 import { acknowledge, openDialog } from "../../components/decisions";
-import { subjectOfRow } from "../../components/decisions/subject";
+import { subjectOfGroup } from "../../components/decisions/subject";
 import { age, count, plural, visible } from "../../format";
 import { href, incidentUrl, link, navigate } from "../../url";
 import { isRemarkable, useArtifacts } from "../incident/artifacts";
 
 interface Props {
-  row: QueueRow;
-  /** The row has left the queue, but still keeps its place. */
+  group: IncidentGroup;
+  /** The group has left the queue, but still keeps its place. */
   isGone: boolean;
   index: number;
   showsNewPrograms: boolean;
   onFocus: () => void;
 }
 
-/** The name of the row and the key Enter open its first incident, which is the most severe one. */
-export function Row({ row, isGone, index, showsNewPrograms, onFocus }: Props) {
-  const firstId = row.incidents[0]?.id ?? "";
-  const priority = priorityClass(row.priority);
-  const activity = visible(row.activity);
+/** The name of the group and the key Enter open its first incident, which is the most severe one. */
+export function Row({ group, isGone, index, showsNewPrograms, onFocus }: Props) {
+  const firstId = group.incidents[0]?.id ?? "";
+  const priority = priorityClass(group.priority);
+  const activity = visible(group.activity);
 
-  const undelivered = row.undelivered.length > 0 && `not delivered: ${row.undelivered.join(", ")}`;
-  const status = isGone ? "decided" : undelivered || visible(row.assignees.join(", ")) || "open";
+  const undelivered = group.undelivered.length > 0 && `not delivered: ${group.undelivered.join(", ")}`;
+  const status = isGone ? "decided" : undelivered || visible(group.assignees.join(", ")) || "open";
   const statusClass = undelivered ? "bad" : "quiet";
 
   return (
@@ -47,34 +47,34 @@ export function Row({ row, isGone, index, showsNewPrograms, onFocus }: Props) {
       <td class="what">
         <div>
           <a class="rule" href={href(incidentUrl(firstId))}>
-            {visible(row.name)}
+            {visible(group.name)}
           </a>
           {status !== "open" && <span class={`${statusClass} only-narrow`}>{status}</span>}
-          {showsNewPrograms && <NewPrograms id={firstId} findings={row.findings} />}
+          {showsNewPrograms && <NewPrograms id={firstId} findings={group.findings} />}
           <span class="mono quiet" title={activity}>
             {activity}
           </span>
         </div>
-        <Rules row={row} />
-        {row.total > 1 && <Incidents row={row} />}
+        <Rules group={group} />
+        {group.total > 1 && <Incidents group={group} />}
       </td>
       <td class="num quiet only-wide">
-        {plural(row.findings, "finding")}
-        {row.tactics.length > 0 && `, ${plural(row.tactics.length, "tactic")}`}
+        {plural(group.findings, "finding")}
+        {group.tactics.length > 0 && `, ${plural(group.tactics.length, "tactic")}`}
       </td>
-      <td class="num quiet" title={`Last alert received: ${row.last_seen}`}>
-        {age(row.last_seen)}
+      <td class="num quiet" title={`Last alert received: ${group.last_seen}`}>
+        {age(group.last_seen)}
       </td>
       <td class="state only-wide">
         <span class={statusClass}>{status}</span>
-        {may("acknowledge") && !isGone && <Buttons row={row} />}
+        {may("acknowledge") && !isGone && <Buttons group={group} />}
       </td>
     </tr>
   );
 }
 
 /** The rules in the order of their first alerts. A rule that some incidents lack has a count. */
-function Rules({ row: { rules, rules_total, total } }: { row: QueueRow }) {
+function Rules({ group: { rules, rules_total, total } }: { group: IncidentGroup }) {
   return (
     <p class="quiet">
       {rules.map(({ name, incidents }, index) => (
@@ -91,65 +91,65 @@ function Rules({ row: { rules, rules_total, total } }: { row: QueueRow }) {
   );
 }
 
-function Buttons({ row }: { row: QueueRow }) {
+function Buttons({ group }: { group: IncidentGroup }) {
   return (
     <div>
-      {row.status === "open" && (
-        <button type="button" class="main" onClick={() => acknowledge(subjectOfRow(row))}>
+      {group.status === "open" && (
+        <button type="button" class="main" onClick={() => acknowledge(subjectOfGroup(group))}>
           Acknowledge
         </button>
       )}
-      <button type="button" onClick={() => openDialog("resolve", subjectOfRow(row))}>
+      <button type="button" onClick={() => openDialog("resolve", subjectOfGroup(group))}>
         Resolve…
       </button>
     </div>
   );
 }
 
-/** The incidents of a row that has several. */
-function Incidents({ row }: { row: QueueRow }) {
-  // A row can have hundreds of incidents, so they are rendered only while the list is open.
+/** The incidents of a group that has several. */
+function Incidents({ group }: { group: IncidentGroup }) {
+  // A group can have hundreds of incidents, so they are rendered only while the list is open.
   const [isOpen, setOpen] = useState(false);
 
-  const [differing, ...alsoDiffering] = row.incidents.filter(
-    ({ further_rules }) => further_rules.length > 0,
+  const [differing, ...alsoDiffering] = group.incidents.filter(
+    ({ additional_rules }) => additional_rules.length > 0,
   );
   const allIncidents = link("/incidents", {
-    row: row.key,
-    status: row.status,
-    from: row.first_seen,
+    group: group.key,
+    status: group.status,
+    from: group.first_seen,
   });
 
   return (
     <details onToggle={(event) => setOpen(event.currentTarget.open)}>
       <summary>
-        {plural(row.total, "incident")}, first {age(row.first_seen)} ago{" "}
+        {plural(group.total, "incident")}, first {age(group.first_seen)} ago{" "}
         {differing && (
           <span class="warn">
-            {visible(differing.place)}{" "}
+            {visible(differing.location)}{" "}
             {alsoDiffering.length > 0 ? `and ${count(alsoDiffering.length)} more have` : "has"}{" "}
             rules that others lack
           </span>
         )}
       </summary>
-      <ul>{isOpen && row.incidents.map((item) => <Item key={item.id} incident={item} />)}</ul>
-      {row.total > row.incidents.length && (
+      <ul>{isOpen && group.incidents.map((item) => <Item key={item.id} incident={item} />)}</ul>
+      {group.total > group.incidents.length && (
         <p class="dim">
-          A decision about the row covers only these {count(row.incidents.length)}.{" "}
-          <a href={href(allIncidents)}>List all {count(row.total)}</a>
+          A decision about the group covers only these {count(group.incidents.length)}.{" "}
+          <a href={href(allIncidents)}>List all {count(group.total)}</a>
         </p>
       )}
-      <div class="only-narrow">{may("acknowledge") && <Buttons row={row} />}</div>
+      <div class="only-narrow">{may("acknowledge") && <Buttons group={group} />}</div>
     </details>
   );
 }
 
-function Item({ incident: { id, place, last_seen, further_rules } }: { incident: QueueIncident }) {
-  const furtherRules = further_rules.map((rule) => visible(labelOf(rule))).join(", ");
+function Item({ incident: { id, location, last_seen, additional_rules } }: { incident: QueueIncident }) {
+  const additionalRules = additional_rules.map((rule) => visible(labelOf(rule))).join(", ");
   return (
     <li>
-      <a href={href(incidentUrl(id))}>{visible(place)}</a> <span class="dim">{age(last_seen)}</span>{" "}
-      {furtherRules && <span class="warn">also {furtherRules}</span>}
+      <a href={href(incidentUrl(id))}>{visible(location)}</a> <span class="dim">{age(last_seen)}</span>{" "}
+      {additionalRules && <span class="warn">also {additionalRules}</span>}
     </li>
   );
 }

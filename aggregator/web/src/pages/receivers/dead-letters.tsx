@@ -65,7 +65,7 @@ function Row({ letter: { id, receiver, reason, notification } }: { letter: DeadL
       <td class="only-wide">{visible(receiver)}</td>
       <td>
         {notification ? (
-          visible(notification.about)
+          visible(notification.summary)
         ) : (
           <a href={href(`/alerts/${id}`)}>Alert {id}</a>
         )}

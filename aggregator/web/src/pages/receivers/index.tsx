@@ -166,25 +166,25 @@ const pathOf = ({ name }: Receiver) => `/v1/receivers/${encodeURIComponent(name)
 
 function TestResult({ test }: { test: ReceiverTest | "running" }) {
   if (test === "running") return <span class="quiet">Sending a test notification…</span>;
-  const { node, delivered, duration_ms, reference, error } = test;
+  const { member, delivered, duration_ms, reference, error } = test;
   if (!delivered) {
     return (
       <>
-        <b class="bad">Test failed</b> after {count(duration_ms)} ms on {visible(node)}:{" "}
+        <b class="bad">Test failed</b> after {count(duration_ms)} ms on {visible(member)}:{" "}
         <code>{visible(error ?? "")}</code>
       </>
     );
   }
   return (
     <>
-      <b class="good">Test delivered</b> by {visible(node)} in {count(duration_ms)} ms
+      <b class="good">Test delivered</b> by {visible(member)} in {count(duration_ms)} ms
       {reference && ` as ${visible(reference)}`}
     </>
   );
 }
 
 /**
- * The attempts that the connected node has made for a receiver, its last error, and its first five
+ * The attempts that the connected member has made for a receiver, its last error, and its first five
  * pending notifications. `denied` says why the user may not retry them, if that is so.
  */
 function ReceiverDetails({ receiver }: { receiver: Receiver }) {
@@ -198,7 +198,7 @@ function ReceiverDetails({ receiver }: { receiver: Receiver }) {
   return (
     <div class="details">
       <dl class="facts">
-        <dt>Delivered by this node</dt>
+        <dt>Delivered by this member</dt>
         <dd>{count(local_attempts.delivered)}</dd>
         <dt>Attempts to be retried</dt>
         <dd>{count(local_attempts.retryable)}</dd>
@@ -217,7 +217,7 @@ function ReceiverDetails({ receiver }: { receiver: Receiver }) {
           .slice(0, 5)
           .map((notification) => (
             <p key={notification.id}>
-              {visible(notification.about)}{" "}
+              {visible(notification.summary)}{" "}
               <span class="dim">{`${plural(notification.attempts, "attempt")}, next ${moment(notification.at)}`}</span>
             </p>
           ))}

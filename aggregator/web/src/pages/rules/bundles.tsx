@@ -13,10 +13,14 @@ import { href, link } from "../../url";
 const LATEST = 3;
 /** The most lines of a diff that are shown. The first bundle of a pool adds thousands of lines. */
 const LINES_MAX = 2_000;
-const STATE_CLASSES: Record<string, string> = { active: "good", replaced: "dim", withdrawn: "bad" };
+const STATE_CLASSES: Record<string, string> = {
+  active: "good",
+  superseded: "dim",
+  rolled_back: "bad",
+};
 const LINE_CLASSES: Record<string, string> = { "+": "good", "-": "bad", "@": "dim" };
 
-export const isInUse = ({ state }: RuleBundle) => state !== "replaced" && state !== "withdrawn";
+export const isInUse = ({ state }: RuleBundle) => state !== "superseded" && state !== "rolled_back";
 
 /** Lists the latest rule bundles and those in use, or on request all. The newest comes first. */
 export function BundleTable({
@@ -47,7 +51,7 @@ export function BundleTable({
             <th class="version">State</th>
             <th class="num alerts">Agents</th>
             <th class="last only-wide">Pushed</th>
-            <th class="only-wide">Remarks</th>
+            <th class="only-wide">Message</th>
           </tr>
         </thead>
         <tbody>
@@ -62,8 +66,8 @@ export function BundleTable({
               <td class={STATE_CLASSES[bundle.state] ?? "warn"}>{bundle.state}</td>
               <td class={bundle.agents > 0 ? "num" : "num dim"}>{count(bundle.agents)}</td>
               <td class="quiet only-wide">{moment(bundle.at)}</td>
-              <td class={`only-wide ${bundle.remark ? "warn" : "dim"}`}>
-                {visible(bundle.remark || bundle.comment)}
+              <td class={`only-wide ${bundle.message ? "warn" : "dim"}`}>
+                {visible(bundle.message || bundle.comment)}
               </td>
             </tr>
           ))}
@@ -79,7 +83,7 @@ export function BundleTable({
  * failed.
  */
 export function BundleDetails({ bundle }: { bundle: RuleBundle }) {
-  const { version, state, remark, author, at, comment, selector, canary, failures } = bundle;
+  const { version, state, message, author, at, comment, selector, canary, failures } = bundle;
   const diff = useData<RuleBundleDiff>(`/v1/rule-bundles/${version}/diff`);
 
   return (
@@ -93,7 +97,7 @@ export function BundleDetails({ bundle }: { bundle: RuleBundle }) {
           Pool: {visible(selector || "default")}. Canary nodes: {visible(canary || "none")}.
         </p>
         <p>
-          <b class={STATE_CLASSES[state] ?? "warn"}>{state}</b> {visible(remark)}
+          <b class={STATE_CLASSES[state] ?? "warn"}>{state}</b> {visible(message)}
         </p>
         {isInUse(bundle) && (
           <>
@@ -113,7 +117,7 @@ export function BundleDetails({ bundle }: { bundle: RuleBundle }) {
   );
 }
 
-/** A button that withdraws a rule bundle after a confirmation. `agents` is how many use it. */
+/** A button that rolls back a rule bundle after a confirmation. `agents` is how many use it. */
 function Rollback({ bundle: { version, agents } }: { bundle: RuleBundle }) {
   const [isOpen, open] = useState(false);
 
@@ -139,7 +143,7 @@ function Rollback({ bundle: { version, agents } }: { bundle: RuleBundle }) {
       </button>
       {isOpen && (
         <Dialog
-          title={`Withdraw version ${version}?`}
+          title={`Roll back version ${version}?`}
           onClose={() => open(false)}
           onSubmit={rollBack}
         >
@@ -149,7 +153,7 @@ function Rollback({ bundle: { version, agents } }: { bundle: RuleBundle }) {
           </p>
           <div class="buttons">
             <button type="submit" class="main">
-              Withdraw
+              Roll back
             </button>
             <button type="button" onClick={() => open(false)}>
               Cancel

@@ -54,7 +54,7 @@ export function RulesPage() {
 interface Row {
   rule: Rule;
   /** Why the rule needs review. */
-  remark: string;
+  note: string;
   /** How the rule differs between agents, or "" if all agents have the same rule. */
   difference: string;
 }
@@ -65,7 +65,7 @@ function differenceOf(rule: Rule, agents: number): string {
 }
 
 /** How the incidents with a rule were resolved shows whether the rule needs a review. */
-function remarkOf({ verdicts }: Rule): string {
+function noteOf({ verdicts }: Rule): string {
   const harmless = verdicts.benign + verdicts.false_positive;
   return harmless > verdicts.true_positive ? "mostly expected or false positive" : "";
 }
@@ -75,7 +75,7 @@ function headline(rules: number, toReview: number): string {
   return rules > 0 ? plural(rules, "rule") : "Rules";
 }
 
-/** Lists the rules that match the search. Rules with a remark need a review and come first. */
+/** Lists the rules that match the search. Rules with a note need a review and come first. */
 function RuleTable({
   rules,
   selected,
@@ -90,17 +90,17 @@ function RuleTable({
   const rows = rules.rules
     .filter(({ name, tags }) => `${name} ${tags.join(" ")}`.toLowerCase().includes(search))
     .map((rule): Row => {
-      // A remark says that the rule differs between agents, or comments on its verdicts.
+      // A note says that the rule differs between agents, or comments on its verdicts.
       const difference = differenceOf(rule, rules.agents);
       return {
         rule,
         difference,
-        remark: (!mayDiffer && difference) || remarkOf(rule),
+        note: (!mayDiffer && difference) || noteOf(rule),
       };
     });
 
-  const review = rows.filter(({ remark }) => remark);
-  const others = rows.filter(({ remark }) => !remark);
+  const review = rows.filter(({ note }) => note);
+  const others = rows.filter(({ note }) => !note);
   const groups: [string, Row[]][] = [
     ["Rules with alerts", others.filter(({ rule }) => rule.alerts > 0)],
     ["Rules without recent alerts", others.filter(({ rule }) => rule.alerts === 0)],
@@ -156,7 +156,7 @@ function RuleTable({
               <th class="num alerts">Alerts</th>
               <th class="last only-wide">Last alert</th>
               <th class="classification only-wide">Verdicts</th>
-              <th class="only-wide">Remarks</th>
+              <th class="only-wide">Notes</th>
             </tr>
           </thead>
           <tbody>
@@ -181,12 +181,12 @@ function RuleTable({
 }
 
 /**
- * One rule in the table. `remark` says why it needs a review, and `difference` how it differs
+ * One rule in the table. `note` says why it needs a review, and `difference` how it differs
  * between agents; both may be empty. The first cell draws the priority, whose name only screen
  * readers get (class `vh`).
  */
 function RuleRow({
-  row: { rule, remark, difference },
+  row: { rule, note, difference },
   isSelected,
 }: {
   row: Row;
@@ -207,8 +207,8 @@ function RuleRow({
         <Verdicts verdicts={rule.verdicts} />
       </td>
       <td class="only-wide">
-        {remark ? (
-          <span class="warn">{remark}</span>
+        {note ? (
+          <span class="warn">{note}</span>
         ) : (
           <span class="dim">{rule.enabled ? difference : "disabled"}</span>
         )}

@@ -191,12 +191,12 @@ fn damaged_record_loses_one_alert() {
     check(
         &mut simulation,
         expect![[r#"
-        1/critical 1..6: #0 #1 skip 1 damaged {} #3 #4
+        1/critical 1..6: #0 #1 skip 1 corrupt {} #3 #4
     "#]],
     );
     assert_eq!(
         simulation.spool().counts().skipped,
-        BTreeMap::from([(SkipReason::Damaged, 1)])
+        BTreeMap::from([(SkipReason::Corrupt, 1)])
     );
 }
 
@@ -242,7 +242,7 @@ fn alerts_lost_after_the_checkpoint_are_reported() {
     check(
         &mut simulation,
         expect![[r#"
-        1/critical 1..4: #0 #1 skip 1 damaged {}
+        1/critical 1..4: #0 #1 skip 1 corrupt {}
     "#]],
     );
 }
@@ -259,7 +259,7 @@ fn missing_segment_is_reported() {
         &mut simulation,
         expect![[r#"
         1/important 1..8: #0 #1 #2 #3 #4 #5 #6
-        1/important 8..21: #7 skip 8 damaged {} #16 #17 #18 #19
+        1/important 8..21: #7 skip 8 corrupt {} #16 #17 #18 #19
     "#]],
     );
 }
@@ -462,7 +462,7 @@ fn alerts_in_memory_are_dropped_at_the_end_if_the_disk_still_fails() {
         .spool()
         .counts()
         .skipped
-        .get(&SkipReason::Damaged)
+        .get(&SkipReason::Corrupt)
         .copied()
         .unwrap_or_default();
     assert_eq!(skipped, 0, "no alert on disk is damaged");

@@ -1,7 +1,7 @@
 //! Selection of rules, and additions to their outputs.
 
 use tiercel_alert::Priority;
-use tiercel_detection::rule::{Addition, Selector, Switch};
+use tiercel_detection::rule::{Addition, RuleOverride, Selector};
 use tiercel_detection::{LoadOptions, RuleFile, RuleSet};
 
 /// A rule file with the rules A, B and C. Rule C is disabled.
@@ -28,15 +28,15 @@ fn plain() -> LoadOptions {
     }
 }
 
-fn named(enabled: bool, name: &str) -> Switch {
-    Switch {
+fn named(enabled: bool, name: &str) -> RuleOverride {
+    RuleOverride {
         selector: Selector::Name(name.into()),
         enabled,
     }
 }
 
-fn tagged(enabled: bool, tag: &str) -> Switch {
-    Switch {
+fn tagged(enabled: bool, tag: &str) -> RuleOverride {
+    RuleOverride {
         selector: Selector::Tag(tag.into()),
         enabled,
     }
@@ -44,12 +44,12 @@ fn tagged(enabled: bool, tag: &str) -> Switch {
 
 #[test]
 fn compat_last_matching_switch_applies() {
-    // A switch turns rules on or off: `named` selects them by a pattern for the whole name, and
+    // An override turns rules on or off: `named` selects them by a pattern for the whole name, and
     // `tagged` by a tag. `load` reads a file with `rule_A`, `rule_B` and the disabled `rule_C`. A
-    // and B have the tag `common`, and A also has `a tag`. Each case lists switches, and the
+    // and B have the tag `common`, and A also has `a tag`. Each case lists overrides, and the
     // letters of the rules that end up enabled.
     let (on, off) = (true, false);
-    let cases: [(&[Switch], &str); 13] = [
+    let cases: [(&[RuleOverride], &str); 13] = [
         (&[], "AB"),
         (&[named(on, "rule_C")], "ABC"),
         (&[named(on, "*")], "ABC"),
@@ -64,16 +64,16 @@ fn compat_last_matching_switch_applies() {
         (&[tagged(off, "common"), tagged(on, "a tag")], "A"),
         (&[tagged(on, "nothing")], "AB"),
     ];
-    for (switches, expected) in cases {
+    for (overrides, expected) in cases {
         let rules = load(&LoadOptions {
-            switches: switches.to_vec(),
+            overrides: overrides.to_vec(),
             ..plain()
         });
         let enabled = rules.rules().iter().filter(|rule| rule.enabled);
         let letters: String = enabled
             .filter_map(|rule| rule.name.chars().last())
             .collect();
-        assert_eq!(letters, expected, "{switches:?}");
+        assert_eq!(letters, expected, "{overrides:?}");
     }
 }
 

@@ -7,9 +7,9 @@ import { Secret } from "../../components/secret";
 
 /** The name, the label and an example of each field. */
 const FIELDS_OF_NEW_HOST = [["name", "DNS name or IP address", "aggregator-4.example.org"]];
-const FIELDS_OF_PREPARED_NODE = [
+const FIELDS_OF_PREPARED_MEMBER = [
   ["name", "Name in its certificate", "aggregator-4"],
-  ["raft", "Address for other nodes", "aggregator-4.example.org:5051"],
+  ["raft", "Address for other members", "aggregator-4.example.org:5051"],
   ["ingest", "Address for agents", "aggregator-4.example.org:5050"],
 ];
 
@@ -26,14 +26,14 @@ function newHost(address: string) {
 }
 
 /**
- * A dialog in two steps: it asks for the address of a new node, and then shows how the node joins.
- * `added` is the server's response, once there is one. A prepared node needs no keys from the cluster.
+ * A dialog in two steps: it asks for the address of a new member, and then shows how the member joins.
+ * `added` is the server's response, once there is one. A prepared member needs no keys from the cluster.
  */
-export function AddNode({ onClose }: { onClose: () => void }) {
+export function AddMember({ onClose }: { onClose: () => void }) {
   const [added, setAdded] = useState<ClusterChange | null>(null);
   const [isPrepared, setPrepared] = useState(false);
   const [error, setError] = useState("");
-  const fields = isPrepared ? FIELDS_OF_PREPARED_NODE : FIELDS_OF_NEW_HOST;
+  const fields = isPrepared ? FIELDS_OF_PREPARED_MEMBER : FIELDS_OF_NEW_HOST;
 
   const submit = async (data: FormData) => {
     const member = isPrepared ? Object.fromEntries(data) : newHost(String(data.get("name")).trim());
@@ -48,7 +48,7 @@ export function AddNode({ onClose }: { onClose: () => void }) {
   };
 
   return (
-    <Dialog title="Add node" onClose={onClose} onSubmit={submit}>
+    <Dialog title="Add member" onClose={onClose} onSubmit={submit}>
       {added && (isPrepared ? <JoinToken added={added} /> : <JoinCommand added={added} />)}
       {!added && (
         <>
@@ -114,9 +114,9 @@ function JoinToken({ added }: { added: ClusterChange }) {
         text={added.token ?? ""}
       />
       <p class="field">
-        Save it in a file on the new node, set <code>cluster.join.token_file</code> in its
-        aggregator.yaml, and start the node. Then run{" "}
-        <code>tiercelctl cluster promote {added.node} --wait</code> to make it a voter.
+        Save it in a file on the new member, set <code>cluster.join.token_file</code> in its
+        aggregator.yaml, and start the member. Then run{" "}
+        <code>tiercelctl cluster promote {added.member} --wait</code> to make it a voter.
       </p>
     </>
   );

@@ -1,8 +1,8 @@
 //! Keeps a built-in rule from repeating a rule of Falco that is loaded beside it.
 //!
-//! A built-in rule names the rules of Falco that report the same thing: its *twins*. It stays silent
-//! for the events that an operator has exempted from a twin. It also stays silent for those that a
-//! twin reports, unless that twin is less severe. It still reports what its twins cannot see.
+//! A built-in rule names the rules of Falco that report the same thing: its *overlapping rules*. It stays silent
+//! for the events that an operator has exempted from an overlapping rule. It also stays silent for those that an
+//! overlapping rule reports, unless that overlapping rule is less severe. It still reports what its overlapping rules cannot see.
 
 use rustc_hash::FxHashMap;
 use tiercel_alert::Priority;
@@ -15,12 +15,12 @@ use super::set::RuleFile;
 use crate::condition::ast::Expression;
 use crate::condition::{DEPTH_MAX, compile, parse};
 
-/// The loaded twins, by the name of the rule.
+/// The loaded overlapping rules, by the name of the rule.
 #[derive(Debug, Default)]
-pub(super) struct Twins(FxHashMap<String, Twin>);
+pub(super) struct OverlappingRules(FxHashMap<String, OverlappingRule>);
 
 #[derive(Debug)]
-struct Twin {
+struct OverlappingRule {
     /// The priority and the condition that Falco has published, without the changes of later files.
     priority: Priority,
     published: Expression,
@@ -28,13 +28,13 @@ struct Twin {
     current: Option<Expression>,
 }
 
-impl Twins {
-    /// Finds the twins among the rules of `files`, which `builder` has merged.
+impl OverlappingRules {
+    /// Finds the overlapping rules among the rules of `files`, which `builder` has merged.
     pub(super) fn find(files: &[RuleFile], builder: &mut Builder, options: &LoadOptions) -> Self {
-        let mut twins = Self::default();
+        let mut overlaps = Self::default();
         for (number, file) in files.iter().enumerate() {
             let merged = &builder.merged;
-            let named = merged.rules.iter().flat_map(|rule| &rule.twins);
+            let named = merged.rules.iter().flat_map(|rule| &rule.overlaps);
             let in_file = named.filter(|name| merged.first_files.get(*name) == Some(&number));
             let in_file = Vec::from_iter(in_file.cloned());
             if in_file.is_empty() {
@@ -48,24 +48,24 @@ impl Twins {
             let mut alone = Builder::new(alone, false);
 
             for name in in_file {
-                if let Some(twin) = Twin::new(&name, &mut alone, builder, options) {
-                    twins.0.insert(name, twin);
+                if let Some(overlap) = OverlappingRule::new(&name, &mut alone, builder, options) {
+                    overlaps.0.insert(name, overlap);
                 }
             }
         }
-        twins
+        overlaps
     }
 
-    /// Returns the condition under which a rule stays silent, if one of its twins is loaded.
+    /// Returns the condition under which a rule stays silent, if one of its overlapping rules is loaded.
     pub(super) fn overlap_with(&self, rule: &RuleItem) -> Option<Expression> {
-        let twins = rule.twins.iter().filter_map(|name| self.0.get(name));
-        let conditions = Vec::from_iter(twins.map(|twin| twin.silences(rule.priority)));
+        let overlaps = rule.overlaps.iter().filter_map(|name| self.0.get(name));
+        let conditions = Vec::from_iter(overlaps.map(|overlap| overlap.silences(rule.priority)));
         (!conditions.is_empty()).then_some(Expression::Or(conditions))
     }
 }
 
-impl Twin {
-    /// Returns the twin for the rule of Falco with this name. `alone` has only the file that
+impl OverlappingRule {
+    /// Returns the overlapping rule for the rule of Falco with this name. `alone` has only the file that
     /// defines the rule, and `all` has all files. Returns `None` if the published rule is invalid,
     /// is below the minimum priority, or is disabled and the operator has not enabled it.
     fn new(

@@ -120,7 +120,7 @@ fn exception_for_a_rule_of_falco_does_not_come_back_as_ours() {
 }
 
 #[test]
-fn twin_that_is_less_severe_does_not_replace_our_alert() {
+fn overlapping_rule_that_is_less_severe_does_not_replace_our_alert() {
     let Some(official) = official_files() else {
         return;
     };
@@ -135,7 +135,7 @@ fn twin_that_is_less_severe_does_not_replace_our_alert() {
 }
 
 #[test]
-fn official_files_have_every_twin_and_change_no_builtin_rule() {
+fn official_files_have_every_overlapping_rule_and_change_no_builtin_rule() {
     let Some(official) = official_files() else {
         return;
     };
@@ -144,10 +144,10 @@ fn official_files_have_every_twin_and_change_no_builtin_rule() {
     for file in builtin_files().iter().chain(&official) {
         merged.add_file(&file.name, &file.text);
     }
-    let twins = Vec::from_iter(merged.rules.iter().flat_map(|rule| &rule.twins));
-    assert!(!twins.is_empty());
-    for twin in twins {
-        assert!(merged.names.rules.contains_key(twin), "{twin}");
+    let overlaps = Vec::from_iter(merged.rules.iter().flat_map(|rule| &rule.overlaps));
+    assert!(!overlaps.is_empty());
+    for overlap in overlaps {
+        assert!(merged.names.rules.contains_key(overlap), "{overlap}");
     }
 
     // If the built-in and the official files had a macro or a list with the same name, loading them
@@ -180,7 +180,7 @@ fn own_rule_with_common_macros_hides_only_a_builtin_rule_that_is_not_more_severe
 
 #[test]
 fn builtin_warning_does_not_hide_a_builtin_error() {
-    let raised = "- rule: Personal keys or cloud credentials read by unexpected program\n  \
+    let raised = "- rule: User keys or cloud credentials read by unexpected program\n  \
         override: {condition: replace, priority: replace}\n  condition: open_read\n  priority: ERROR";
     let files = [builtin_files(), vec![file("own.yaml", raised)]].concat();
 
