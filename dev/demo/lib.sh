@@ -1,4 +1,4 @@
-# Functions for start.sh and stop.sh.
+# Helpers shared by start.sh and stop.sh.
 
 root=$(cd "$(dirname "${BASH_SOURCE[0]}")/../.." && pwd)
 readonly root
@@ -13,10 +13,10 @@ fail() {
   exit 1
 }
 
-# Prints the mount point of cgroup version 2, if any.
+# Prints the cgroup v2 mount point, if any.
 cgroup2() { awk '$3 == "cgroup2" { print $2; exit }' /proc/mounts; }
 
-# Prints the start time of a process in clock ticks, which together with the PID identifies it.
+# Prints a process's start time in clock ticks. Used to detect PID reuse.
 start_ticks() { sed 's/.*) //' "/proc/$1/stat" 2>/dev/null | awk '{ print $20 }'; }
 
 save_pid() { # save_pid NAME PID
@@ -30,7 +30,7 @@ is_running() { # is_running NAME
   [ -n "$ticks" ] && [ "$(start_ticks "$pid")" = "$ticks" ]
 }
 
-stop() { # stop NAME: sends SIGTERM, and SIGKILL after 15 s
+stop() { # stop NAME: sends SIGTERM, then SIGKILL after 15 s
   local pid ticks
   is_running "$1" || {
     rm -f "$demo/run/$1.pid"
@@ -47,7 +47,7 @@ stop() { # stop NAME: sends SIGTERM, and SIGKILL after 15 s
     sleep 0.1
   done
   kill -KILL "$pid" 2>/dev/null
-  say "killed $1 (pid $pid): no exit within 15 s after SIGTERM"
+  say "killed $1 (pid $pid): still running 15 s after SIGTERM"
   rm -f "$demo/run/$1.pid"
 }
 

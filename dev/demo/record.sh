@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# Creates demo.tcap, the capture file that the demo replays on machines without BPF support. Needed
-# after changes to the format. Needs root, cgroup version 2 and a built agent.
+# Regenerates demo.tcap, the capture file that the demo replays on machines without BPF support. Run
+# this after changing the file format. Requires root, cgroup v2 and a debug build of the agent.
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 agent=$PWD/target/debug/tiercel-agent recording=$PWD/dev/demo/demo.tcap
@@ -11,7 +11,7 @@ cgroup=$(awk '$3 == "cgroup2" { print $2; exit }' /proc/mounts)/tiercel-rec
 mkdir "$cgroup"
 trap 'rm -r "$directory"; rmdir "$cgroup"' EXIT
 
-# The capture file must contain no accounts of this machine except root and nobody.
+# Keep local accounts other than `root` and `nobody` out of the capture file.
 grep -E '^(root|nobody):' /etc/passwd >"$directory/passwd"
 grep -E '^(root|nogroup):' /etc/group >"$directory/group"
 unshare --mount bash -c '

@@ -1,10 +1,10 @@
 #!/usr/bin/env bash
-# Starts one aggregator and one agent, triggers alerts, and shows their incident. Fails if a result
-# is not as it says.
+# Starts an aggregator and an agent, triggers alerts, and shows the resulting incident. Fails if any
+# step produces an unexpected result.
 set -euo pipefail
 source "$(dirname "${BASH_SOURCE[0]}")/lib.sh"
 
-free_port() { # free_port PORT: prints this loopback port, or the next free one
+free_port() { # free_port PORT: prints the first free loopback port, starting at PORT
   local port=$1
   while (exec 3<>"/dev/tcp/127.0.0.1/$port") 2>/dev/null; do port=$((port + 1)); done
   echo "$port"
@@ -16,9 +16,10 @@ api() {
 }
 
 prepare() {
-  [ -x "$bin/tiercel-agent" ] || fail "no programs in $bin; run 'make demo'"
+  [ -x "$bin/tiercel-agent" ] || fail "no binaries in $bin; run 'make demo'"
   mkdir -p "$demo"/{run,log,certs,data,spool}
-  stop_all # and delete all state except certificates, so that the alert is not a duplicate
+  stop_all
+  # Delete all state except certificates, or the alert would be deduplicated against the last run.
   rm -rf "$demo"/{log,data,spool}/*
   ingest_port=$(free_port 5050) raft_port=$(free_port 5051) input_port=$(free_port 2801)
   api_port=$(free_port 2802) status_port=$(free_port 8765) download_port=$(free_port 8080)
@@ -57,11 +58,9 @@ YAML
   save_pid aggregator $!
   wait_until 30 curl -sf "http://127.0.0.1:$input_port/readyz" ||
     fail "aggregator is not ready after 30 s: $(tail -n 5 "$demo/log/aggregator.log")"
-  say "Started an aggregator."
 }
 
-# Limits the agent to the cgroup of the demo or, without cgroup version 2, to the descendants of
-# this script.
+# Scopes the agent to the demo's cgroup. Without cgroup v2, falls back to this script's descendants.
 choose_scope() {
   local mount
   mount=$(cgroup2)
@@ -78,8 +77,6 @@ start_agent() {
   choose_scope
   local capture="source: kernel"
   if [ -n "${TIERCEL_DEMO_REPLAY:-}" ] || ! "$bin/tiercel-agent" doctor >"$demo/log/doctor.log" 2>&1; then
-    say "The agent replays a recorded attack. To watch a live one, it needs root and a kernel with BTF."
-    [ -n "${TIERCEL_DEMO_REPLAY:-}" ] || say "$demo/log/doctor.log says what is missing."
     capture="source: recording"$'\n'"  recording: $root/dev/demo/demo.tcap"
     scope=
   fi
@@ -101,19 +98,25 @@ YAML
   save_pid agent $!
   wait_until 30 curl -sf "http://127.0.0.1:$status_port/readyz" ||
     fail "agent is not ready after 30 s: $(tail -n 5 "$demo/log/agent.log")"
-  say "Started an agent${scope:+ that monitors only the demo ($scope)}."
 }
 
-monitored() { # monitored SCRIPT: runs it where the agent sees it
-  (
+# Starts the shell that runs the simulated attack. It reads commands from a pipe, so the incident
+# shows them as typed, without `bash -c` wrappers.
+start_attack_shell() {
+  coproc attack_shell {
     [ -z "$scope_cgroup" ] || echo $BASHPID >"$scope_cgroup/cgroup.procs"
-    exec bash -c "$1"
-  )
+    no_proxy='*' exec bash
+  }
 }
 
-read_shadow() { monitored 'cat /etc/shadow >/dev/null; true'; }
+attack() { # attack COMMANDS: runs them in the attack shell and waits for them to finish
+  local status
+  echo "{ $1; } >/dev/null; echo \$?" >&"${attack_shell[1]}"
+  read -r status <&"${attack_shell[0]}"
+  [ "$status" = 0 ] || fail "'$1' exited with status $status"
+}
 
-# Prints the alerts of `cat /etc/shadow`, the oldest first.
+# Prints the alerts for `cat /etc/shadow`, oldest first.
 alerts() {
   api "/api/v1/alerts?text=/etc/shadow" |
     jq '[.alerts[] | select(.output_fields["proc.cmdline"] == "cat /etc/shadow")] | reverse'
@@ -122,29 +125,22 @@ has_outcomes() { [ "$(alerts | jq -r 'map(.outcome.kind) | join(" ")')" = "$1" ]
 is_notified_once() {
   [ "$(grep -c '"proc.cmdline":"cat /etc/shadow"' "$demo/log/notifications.jsonl")" = 1 ]
 }
-expect() { wait_until 20 "$@" || fail "expected $* within 20 s; logs: $demo/log"; }
+expect() { wait_until 20 "$@" || fail "timed out waiting for: $*; see $demo/log"; }
 
-trigger_alert() {
-  # No rule matches the first commands. The incident shows them all the same.
-  [ -z "$scope" ] || monitored 'id >/dev/null; uname -r >/dev/null; true'
-  [ -z "$scope" ] || read_shadow
+expect_first_alert() {
   expect has_outcomes notified
   expect is_notified_once
-  say "\`cat /etc/shadow\` triggered an alert and a notification: $demo/log/notifications.jsonl"
-  [ -n "$scope" ] || return 0
-  read_shadow
-  expect has_outcomes "notified duplicate"
-  expect is_notified_once
-  say "The same command again triggered a duplicate, and no notification."
 }
 
-# Answers one request with a script that does nothing.
-serve_script() {
-  # shellcheck disable=SC2016 # variables of Perl
+# Serves a no-op script to a single client.
+serve_script() { # serve_script READY_FILE
+  # shellcheck disable=SC2016 # Perl variables
   timeout 20 perl -MIO::Socket::INET -e '
-    my $client = IO::Socket::INET->new(LocalAddr => $ARGV[0], Listen => 1, ReuseAddr => 1)->accept;
+    my $server = IO::Socket::INET->new(LocalAddr => $ARGV[0], Listen => 1, ReuseAddr => 1) or die $!;
+    open my $ready, ">", $ARGV[1];
+    my $client = $server->accept;
     while (<$client>) { last unless /\S/ }
-    print $client "HTTP/1.0 200 OK\r\n\r\ntrue\n"' "127.0.0.1:$download_port"
+    print $client "HTTP/1.0 200 OK\r\n\r\ntrue\n"' "127.0.0.1:$download_port" "$1"
 }
 
 downloads() {
@@ -152,52 +148,79 @@ downloads() {
     jq -e '.alerts[] | select(.rule == "Downloaded file executed")'
 }
 
-trigger_correlation() {
-  [ -n "$scope" ] || return 0
+simulate_attack() {
   local directory
   directory=$(mktemp -d /tmp/tiercel-demo.XXXXXX)
-  serve_script &
-  monitored "cd $directory; curl -sf --noproxy '*' --retry 5 --retry-connrefused -o a http://127.0.0.1:$download_port/; mv a b; sh b; true"
+  start_attack_shell
+
+  # No rule matches `uname`, but the incident still shows it.
+  attack 'uname -r && cat /etc/shadow'
+  expect_first_alert
+
+  # Repeating the command must not send a second notification.
+  attack 'cat /etc/shadow'
+  expect has_outcomes "notified duplicate"
+  expect is_notified_once
+
+  serve_script "$directory/ready" &
+  expect test -e "$directory/ready"
+  attack "cd $directory && curl -sfo payload http://127.0.0.1:$download_port/"
+  attack 'mv payload update.sh && sh update.sh'
   expect downloads
   rm -r "$directory"
-  say "A script that was downloaded, renamed and run triggered the correlation \"Downloaded file executed\":"
-  downloads | jq -r '"  " + .output_fields["correlation.steps"][]'
 }
 
-# Prints the ID of the incident with the first alert.
+# Prints the ID of the incident that contains the first alert.
 incident() { api "/api/v1/incidents?text=/etc/shadow" | jq -er 'first(.incidents[]).id'; }
 
-# Succeeds if an incident has a command without an alert, and the hash of the downloaded script.
+# Checks that the incident includes a command that didn't alert and the downloaded script's hash.
 has_activity() { # has_activity ID
   api "/api/v1/incidents/$1" | jq -e '.activity
     | any(.commands[]; .command == "uname -r" and .findings == [])
-      and any(.commands[]; .command == "sh b" and .program != "")
+      and any(.commands[]; .command == "sh update.sh" and .program != "")
       and any(.indicators[]; .kind == "hash" and (.routine | not))'
 }
+
+login_link() { grep -om 1 'https://[^ "]*login#link=[^ "]*' "$demo/log/aggregator.log"; }
 
 show_incident() {
   local link id
   expect incident
   id=$(incident)
   [ -z "$scope" ] || expect has_activity "$id"
-  link=$(grep -om 1 'https://[^ "]*login#link=[^ "]*' "$demo/log/aggregator.log") ||
-    fail "no link in $demo/log/aggregator.log"
+  expect login_link
+  link=$(login_link)
   cat >"$demo/env" <<SH
 export TIERCEL_SERVER=https://localhost:$api_port TIERCEL_CA=$demo/certs/ca.pem PATH=$bin:\$PATH
 export TIERCEL_CERT=$demo/certs/client-operator.pem TIERCEL_KEY=$demo/certs/client-operator.key
 SH
-  say "Try \`source $demo/env; tiercelctl incidents queue\`. \`make demo-stop\` stops both programs."
-  say
+  # The first two paragraphs of the report are the summary and the timeline.
   # shellcheck disable=SC1091 # written above
-  (source "$demo/env" && tiercelctl incidents show "$id")
-  say
-  say "Web UI: ${link%%/login#*}/incidents/$id#${link#*#}"
+  (source "$demo/env" && tiercelctl incidents show "$id") | awk -v RS= 'NR <= 2 { print "\n" $0 }'
+
+  cat <<TEXT
+
+Open the incident: ${link%%/login#*}/incidents/$id#${link#*#}
+
+Try next:
+  source .demo/env && tiercelctl incidents queue    # triage from the command line
+  jq . .demo/log/notifications.jsonl                # see the notifications
+  make demo-stop                                    # stop the agent and the aggregator
+TEXT
 }
 
 prepare
 create_certificates
 start_aggregator
 start_agent
-trigger_alert
-trigger_correlation
+say
+if [ -n "$scope" ]; then
+  simulate_attack
+  say "Simulated a harmless attack: read /etc/shadow twice, then downloaded, renamed and ran a script."
+else
+  expect_first_alert
+  say "Replayed a recorded attack that reads /etc/shadow directly and through a symlink."
+  [ -n "${TIERCEL_DEMO_REPLAY:-}" ] ||
+    say "Live capture requires root and a kernel with BTF; see .demo/log/doctor.log."
+fi
 show_incident

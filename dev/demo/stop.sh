@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Stops the processes of the demo. Certificates, spool and logs stay in .demo.
+# Stops the demo. Leaves the certificates, spool and logs in .demo.
 set -euo pipefail
 source "$(dirname "${BASH_SOURCE[0]}")/lib.sh"
 
