@@ -1,4 +1,4 @@
-# On a new Debian or Ubuntu machine:
+# On a fresh Debian or Ubuntu machine:
 #   make demo    install dependencies, build, start one aggregator and one agent, show an incident
 #   make test    test every feature, with real BPF programs, clusters and a browser (uses sudo)
 # With only a compiler:
@@ -9,22 +9,22 @@ SHELL := /bin/bash
 export CARGO ?= cargo
 # dev/setup.sh puts tools here if the system has no suitable version.
 export PATH := $(CURDIR)/.tools/path:$(PATH)
-# Binaries for operators.
+# The binaries that we ship.
 BINARY_NAMES := tiercel-agent tiercel-aggregator tiercel-certs tiercelctl
 BINARIES := $(addprefix -p ,$(BINARY_NAMES))
-# Data for the tests of compatibility with Falco: see docs/reference/compatibility-data.md.
+# Falco compatibility test data. See docs/reference/compatibility-data.md.
 export TIERCEL_COMPAT_DIR ?= $(CURDIR)/.compat-data
-# Profile of benchmarks and the simulation. Published figures are those of `release`, which takes much longer to build.
+# Cargo profile for benchmarks and the simulation. Published results use `release`, which takes much longer to build.
 PROFILE ?= measure
-# Duration of each fuzz target; 0 runs only the existing corpus.
+# How long to run each fuzz target. 0 only replays the existing corpus.
 FUZZ_SECONDS ?= 600
-# First seed and number of seeds. A seed takes about a minute in chaos, a few seconds in sim.
+# First seed and number of seeds. Each seed takes about a minute for `chaos` and a few seconds for `sim`.
 SEED ?= 1
 chaos: SEEDS ?= 20
 sim: SEEDS ?= 1000
 mutants: SEEDS ?= 300
 
-# No target is a file.
+# All targets are phony.
 .PHONY: $(shell grep -oE '^[a-z-]+:' Makefile | tr -d :)
 
 help:
@@ -39,21 +39,21 @@ build: ## build all binaries
 	@dev/setup.sh build
 	$(CARGO) build --workspace --locked
 
-docs: ## build the documentation as a book in target/book
+docs: ## build the manual in target/book
 	@dev/setup.sh docs
 	PATH="$$PATH:.tools/mdbook/bin" mdbook build docs
 
-reference: ## write the generated pages of docs/reference, after UPDATE_EXPECT=1 has updated the schemas
+reference: ## regenerate the pages in docs/reference (update the schemas with UPDATE_EXPECT=1 first)
 	@dev/setup.sh test
 	$(CARGO) build --locked $(BINARIES)
 	PATH="$(CURDIR)/target/debug:$$PATH" .tools/bin/python3 -B dev/docs/reference.py
 
-packages: ## create deb and rpm packages, archives, images and the chart in target/packages; the agent's image gets RULES/*.yaml
+packages: ## build deb and rpm packages, archives, images and the chart in target/packages; the agent image includes RULES/*.yaml
 	@dev/setup.sh packages
 	deploy/packages/compile.sh $$(dpkg --print-architecture) $(BINARY_NAMES)
 	@deploy/packages/build.sh
 
-release: ## create the same for x86-64 and arm64 in target/dist, for REGISTRY and signed with COSIGN_KEY; uploads nothing
+release: ## build x86-64 and arm64 artifacts for REGISTRY in target/dist and sign them with COSIGN_KEY, without uploading
 	@: $${REGISTRY:?see docs/tasks/releases.md} $${COSIGN_KEY:?see docs/tasks/releases.md}
 	@$(MAKE) --no-print-directory release-binaries
 	@deploy/packages/release.sh "$$REGISTRY"
@@ -74,7 +74,7 @@ demo: ## start one aggregator and one agent, and show an incident
 demo-stop: ## stop the demo
 	@dev/demo/stop.sh
 
-lab: ## start three throw-away Debian hosts with agents, and an aggregator (as root; see dev/lab/README.md)
+lab: ## start an aggregator and three disposable Debian hosts with agents (as root; see dev/lab/README.md)
 	@dev/setup.sh lab
 	$(CARGO) build --locked $(BINARIES)
 	@dev/lab/lab.sh up
@@ -82,12 +82,12 @@ lab: ## start three throw-away Debian hosts with agents, and an aggregator (as r
 lab-stop: ## stop the lab and remove its files
 	@dev/lab/lab.sh down
 
-lab-record: ## record the alerts of the lab again, for the benchmarks and `tiercel-loadtest day` (as root)
+lab-record: ## re-record the lab alerts used by the benchmarks and `tiercel-loadtest day` (as root)
 	@dev/setup.sh lab
 	$(CARGO) build --locked $(BINARIES)
 	@dev/lab/lab.sh record loadtest/src/recorded/alerts.jsonl
 
-lifecycle: ## create, change, restore and upgrade a cluster, showing each command (2 minutes)
+lifecycle: ## create, reconfigure, restore and upgrade a cluster, showing each command (2 minutes)
 	@dev/setup.sh build
 	$(CARGO) build --locked $(BINARIES)
 	@dev/lifecycle/lifecycle.sh
@@ -106,19 +106,20 @@ test-all: ## also run the slow tests: more seeds, an upgrade, large third-party 
 	$(MAKE) test-kernels SCENARIOS="smoke response" KERNELS="5.10 newest"
 	$(MAKE) test-kernels SCENARIOS=preemption KERNELS=newest CPUS=1 PREEMPT="lazy full-perf"
 
-compat-data: ## download Falco's rules and captures for the tests of compatibility
+compat-data: ## download Falco's rules and captures for the compatibility tests
 	@dev/compat-data.sh
 
-# Runs the tests in src/ whose names do not end with `_with_server`. The few that need root or Falco's data are skipped without.
+# Runs the tests in src/, except `*_with_server`. The few that need root or Falco's data are skipped if those aren't
+# available.
 test-unit: HAS_CLANG = $(and $(wildcard /usr/include/bpf/bpf_core_read.h),$(or $(CLANG),$(shell compgen -c clang | grep -Ex 'clang(-[0-9]+)?')))
-test-unit: ## run the unit tests: needs no root and no servers, and installs nothing
+test-unit: ## run the unit tests (no root, servers or setup required)
 	CI= $(CARGO) test --workspace $(if $(HAS_CLANG),,--exclude tiercel-ebpf --exclude 'tiercel-agent*') --lib --bins --locked \
 	  --no-fail-fast --quiet -- --skip _with_server
-	@$(if $(HAS_CLANG),,echo 'SKIPPED: the tests of the agent, whose BPF programs need the packages clang and libbpf-dev')
+	@$(if $(HAS_CLANG),,echo 'SKIPPED: agent tests (install clang and libbpf-dev to build the BPF programs)')
 
 ##@ Test in real environments
 
-test-packages: ## test the results of `make packages` with the tutorials, in containers of Debian 12 and 11 with systemd, and with Docker Compose (as root)
+test-packages: ## test the `make packages` artifacts with the tutorials, Debian 11 and 12 systemd containers, and Docker Compose (as root)
 	@dev/setup.sh test-packages
 	@dev/setup.sh lab
 	@dev/packages/test-tutorials.sh
@@ -126,46 +127,46 @@ test-packages: ## test the results of `make packages` with the tutorials, in con
 	@dev/packages/test-debian-11.sh
 	@dev/packages/test-images.sh
 
-test-release: ## publish the results of `make release` to a registry on this machine, and verify them (as root)
+test-release: ## publish the `make release` artifacts to a local registry and verify them (as root)
 	@dev/setup.sh release
 	@dev/packages/test-release.sh
 
-test-kernels: ## test the agent on Debian's kernels in qemu; dev/kernels/test.sh explains KERNELS, SCENARIOS and more (uses sudo)
+test-kernels: ## test the agent on Debian kernels in QEMU; see dev/kernels/test.sh for KERNELS, SCENARIOS and other options (uses sudo)
 	@dev/setup.sh kernels
 	@dev/as-root.sh dev/kernels/test.sh
 
-test-falco-chart: ## test every value of Falco's charts, and run the attacks with its DaemonSet mounts (as root)
+test-falco-chart: ## test every value in Falco's Helm charts, and run the attacks with its DaemonSet mounts (as root)
 	@dev/setup.sh test
 	$(CARGO) build --locked -p tiercel-agent -p tiercel-certs -p tiercelctl
 	PATH="$$PATH:.tools/kubernetes/bin" .tools/bin/python tests/operations/helm/leaves.py target/debug/tiercelctl .compat-data/charts/*/values.yaml
 	@dev/kubernetes/test-agent.sh falco-pod-agent.sh
 
-test-cluster: ## test the Helm chart with HELM_ARGS in the cluster that KUBECONFIG names, or in a new one on this machine (as root)
+test-cluster: ## test the Helm chart with HELM_ARGS in the KUBECONFIG cluster, or in a new local cluster (as root)
 	@[ -n "$$KUBECONFIG" ] || dev/setup.sh cluster
 	@dev/kubernetes/test.sh $(HELM_ARGS)
 
-test-workloads: ## check that benign workloads in disposable hosts raise no false alarms; MINUTES=60 loops them (uses sudo)
+test-workloads: ## check that benign workloads on disposable hosts cause no false positives; MINUTES=60 loops them (uses sudo)
 	@dev/setup.sh detection
 	$(CARGO) build --locked -p tiercel-agent
 	dev/as-root.sh /usr/bin/python3 -B dev/detection/workloads.py $(addprefix --minutes ,$(MINUTES))
 
-##@ Search for bugs
+##@ Find bugs
 
-chaos: ## inject faults into a real cluster, with SEEDS (20) from SEED (1); fails if an alert is lost or notified twice
+chaos: ## inject faults into a real cluster (SEED=1, SEEDS=20); fails if an alert is lost or notified twice
 	@dev/setup.sh test
 	$(CARGO) build --locked -p tiercel-aggregator -p tiercel-certs -p tiercel-loadtest
 	target/debug/tiercel-loadtest chaos --seed $(SEED) --seeds $(SEEDS)
 
-sim: ## simulate a cluster with faults and power cuts, with SEEDS (1000) from SEED (1); each seed is reproducible
+sim: ## simulate a cluster with faults and power failures (SEED=1, SEEDS=1000); each seed is reproducible
 	@dev/setup.sh build
 	TIERCEL_SIMULATION_FIRST_SEED=$(SEED) TIERCEL_SIMULATION_SEEDS=$(SEEDS) $(CARGO) test --profile $(PROFILE) --locked -p tiercel-aggregator --test simulation \
-	  whatever_the_seed -- --nocapture --test-threads=1
+	  -- invariants_hold_for_all_seeds no_seed_loses_a_notification --nocapture --test-threads=1
 
-mutants: ## apply known bugs to a copy of the sources; fails if the tests do not detect one
+mutants: ## inject known bugs into a copy of the source tree; fails if the tests miss any
 	@dev/setup.sh build
 	SEEDS=$(SEEDS) tests/mutants/run.sh
 
-fuzz: ## fuzz all parsers of external input, FUZZ_SECONDS (600) each
+fuzz: ## fuzz every parser that handles external input (FUZZ_SECONDS=600 per target)
 	@dev/setup.sh fuzz
 	@dev/fuzz.sh $(FUZZ_SECONDS)
 
@@ -178,7 +179,7 @@ bench: ## measure rule evaluation, system call overhead, the replicated state an
 	$(CARGO) bench --profile $(PROFILE) --locked -p tiercel-aggregator --bench state
 	$(CARGO) bench --profile $(PROFILE) --locked -p tiercel-history --bench search
 
-bench-detection: ## score the default rules and Falco's with the tests in ATOMICS, a checkout of Atomic Red Team (as root)
+bench-detection: ## score the default rules and Falco's rules against the Atomic Red Team checkout in ATOMICS (as root)
 	@: $${ATOMICS:?see dev/detection/README.md}
 	@dev/setup.sh detection
 	$(CARGO) build --locked -p tiercel-agent
@@ -190,35 +191,36 @@ bench-load: ## count dropped events under heavy load, and time a critical alert 
 	TIERCEL_LOAD_FULL=1 $(CARGO) test --profile $(PROFILE) --locked -p tiercel-tests --test capture counted_load -- --nocapture
 	$(CARGO) test --profile $(PROFILE) --locked -p tiercel-tests --test delivery flood:: -- --nocapture
 
-bench-sensor: ## measure overhead, memory and start-up time of the agent
+bench-sensor: ## measure the agent's overhead, memory usage and startup time
 	@dev/setup.sh build
 	$(CARGO) build --profile $(PROFILE) --locked -p tiercel-agent
 	$(CARGO) bench --profile $(PROFILE) --locked -p tiercel-loadtest --bench sensor
 
-bench-cluster: ## measure throughput, failover and memory of three aggregators, and compare with Alertmanager
+bench-cluster: ## measure a three-member cluster's throughput, failover time and memory usage against Alertmanager
 	@dev/setup.sh bench
 	$(CARGO) build --profile $(PROFILE) --locked -p tiercel-aggregator -p tiercel-certs -p tiercel-loadtest
 	target/$(PROFILE)/tiercel-loadtest bench
 
-bench-web: ## measure how long Overview and an incident take to load with 1,000,000 alerts
+bench-web: ## measure Overview and incident page load times with 1,000,000 alerts
 	@dev/setup.sh test
 	$(CARGO) build --profile $(PROFILE) --locked -p tiercel-aggregator -p tiercel-certs -p tiercelctl -p tiercel-loadtest
-	TIERCEL_BENCH=1 $(CARGO) test --profile $(PROFILE) --locked -p tiercel-tests --test operations attacks_of_a_day -- --nocapture
+	TIERCEL_BENCH=1 $(CARGO) test --profile $(PROFILE) --locked -p tiercel-tests --test operations analyst_finds_simulated_attacks -- --nocapture
 
 ##@ Format and lint
 
-# The fast checks are first.
+# Run the fast checks first.
 check: export PATH := $(PATH):$(CURDIR)/.tools/actionlint/bin:$(CURDIR)/.tools/deny/bin
-check: check-format ## check format, workflows, dependencies, the web UI and lints; changes nothing
+check: check-format ## check formatting, spelling, workflows, dependencies, the web UI and lints without modifying files
+	.tools/typos/bin/typos
 	actionlint
 	$(CARGO) deny --locked check bans licenses sources
 	@if $(CARGO) deny fetch db; then $(CARGO) deny --locked check --disable-fetch advisories; \
-	  else echo 'NOT CHECKED: security advisories, because their database cannot be reached'; fi
+	  else echo 'NOT CHECKED: security advisories (failed to fetch the advisory database)'; fi
 	cd aggregator/web && npm run --silent check
 	$(CARGO) clippy --workspace --all-targets --locked -- -D warnings
 
-# The settings of shfmt are in .editorconfig, those of clang-format in .clang-format.
-# `shfmt --find` also recognises scripts by their first line.
+# shfmt is configured in .editorconfig, and clang-format in .clang-format.
+# `shfmt --find` also detects scripts by their shebang.
 LIST_SCRIPTS := set -o pipefail; git ls-files -z | xargs -0 shfmt --find
 LIST_C_FILES := set -o pipefail; git ls-files '*.c' '*.h'
 

@@ -1,14 +1,14 @@
 #!/usr/bin/env bash
-# Installs the missing dependencies for a purpose. The need_* functions make a plan, which is printed
-# before anything is installed. Only sudo may prompt.
+# Installs the missing dependencies for a task. The need_* functions build a plan, which is printed
+# before anything is installed. The script never prompts, although sudo may.
 #
 # New services stay disabled, existing ones are not restarted, no package is removed, and the default
-# Rust toolchain doesn't change. What the distribution lacks goes to .tools.
+# Rust toolchain doesn't change. Tools that the distribution doesn't package go in .tools.
 #
 #   setup.sh build|cross|test|test-all|lab|detection|docs|packages|release|test-packages|cluster|kernels|fuzz|check|bench
 set -euo pipefail
 
-readonly purpose=${1:-build}
+readonly task=${1:-build}
 readonly rust_minimum=1.95
 root=$(cd "$(dirname "$0")/.." && pwd -P)
 readonly root tools=$root/.tools
@@ -22,8 +22,8 @@ fail() {
   exit 1
 }
 
-[ "$(uname)" = Linux ] || fail "Tiercel is built on Linux, and runs there. Start a virtual machine with Debian or Ubuntu, \
-such as with Lima (\`brew install lima; limactl start; lima\`), and repeat the command in a clone inside it."
+[ "$(uname)" = Linux ] || fail "Tiercel requires Linux. Start a Debian or Ubuntu VM, \
+for example with Lima (\`brew install lima; limactl start; lima\`), then clone the repository there and try again."
 
 as_root() {
   if [ "$(id -u)" -eq 0 ]; then "$@"; elif command -v sudo >/dev/null; then sudo "$@"; else
@@ -31,7 +31,7 @@ as_root() {
   fi
 }
 
-# Prints the first existing command.
+# Prints the first of the given commands that is installed.
 first_command() {
   local name
   for name in "$@"; do command -v "$name" >/dev/null && {
@@ -86,7 +86,7 @@ need_chromium() { # need_chromium PACKAGE
   fi
 }
 
-# KERNELS and SCENARIOS are the variables of dev/kernels/test.sh.
+# See dev/kernels/test.sh for KERNELS and SCENARIOS.
 boots_arm64() { [[ ${KERNELS:-arm64} == *arm64* ]]; }
 runs_rust_tests_on_arm64() { [[ ${KERNELS:-} == *arm64* && ${SCENARIOS:-} == *rust-tests* ]]; }
 
@@ -98,11 +98,11 @@ need_packages() {
   need jq jq
   if ! first_command clang-{20,19,18,17,16,15,14} clang >/dev/null; then missing+=(CLANG); fi
   [ -e /usr/include/bpf/bpf_helpers.h ] || missing+=(libbpf-dev)
-  if [ "$purpose" = cross ]; then
+  if [ "$task" = cross ]; then
     need aarch64-linux-gnu-gcc gcc-aarch64-linux-gnu
     [ -e /usr/aarch64-linux-gnu/include/stdio.h ] || missing+=(libc6-dev-arm64-cross)
   fi
-  if [ "$purpose" = packages ] || [ "$purpose" = release ]; then
+  if [ "$task" = packages ] || [ "$task" = release ]; then
     need strip binutils
     need buildah buildah
     need git git
@@ -110,14 +110,14 @@ need_packages() {
     need patchelf patchelf
     need rpmbuild rpm
   fi
-  if [ "$purpose" = release ]; then
+  if [ "$task" = release ]; then
     need aarch64-linux-gnu-strip binutils-aarch64-linux-gnu
     need qemu-aarch64-static qemu-user-static
     need skopeo skopeo
     need docker-registry docker-registry
     need ip iproute2
   fi
-  if [ "$purpose" = cluster ]; then
+  if [ "$task" = cluster ]; then
     need containerd containerd
     need_podman
     need ip iproute2
@@ -127,24 +127,24 @@ need_packages() {
     need openssl openssl
     [ -e /usr/lib/cni/bridge ] || missing+=(containernetworking-plugins)
   fi
-  if [ "$purpose" = test-packages ]; then
+  if [ "$task" = test-packages ]; then
     need_docker
     need ip iproute2
     need mmdebstrap mmdebstrap
     need systemd-nspawn systemd-container
   fi
-  if [[ $purpose =~ ^(lab|detection|test|test-all)$ ]]; then
+  if [[ $task =~ ^(lab|detection|test|test-all)$ ]]; then
     need mmdebstrap mmdebstrap
     need ssh openssh-client
   fi
-  if [ "$purpose" = lab ]; then
+  if [ "$task" = lab ]; then
     need systemd-nspawn systemd-container
     need ip iproute2
     need pgrep procps
     need python3 python3
     need socat socat
   fi
-  if [ "$purpose" = detection ]; then
+  if [ "$task" = detection ]; then
     need systemd-nspawn systemd-container
     need ip iproute2
     need pgrep procps
@@ -152,7 +152,7 @@ need_packages() {
     need openssl openssl
     /usr/bin/python3 -c 'import yaml' 2>/dev/null || missing+=(python3-yaml)
   fi
-  if [ "$purpose" = kernels ]; then
+  if [ "$task" = kernels ]; then
     need mmdebstrap mmdebstrap
     need depmod kmod
     need mke2fs e2fsprogs
@@ -161,16 +161,16 @@ need_packages() {
     need unzstd zstd
     [ -e /usr/share/keyrings/debian-archive-keyring.gpg ] || missing+=(debian-archive-keyring)
   fi
-  if [ "$purpose" = kernels ] && boots_arm64; then
+  if [ "$task" = kernels ] && boots_arm64; then
     need aarch64-linux-gnu-strip binutils-aarch64-linux-gnu
   fi
-  if [ "$purpose" = kernels ] && runs_rust_tests_on_arm64; then
-    # They run the installation scripts of the guest's packages.
+  if [ "$task" = kernels ] && runs_rust_tests_on_arm64; then
+    # Needed to run the guest packages' maintainer scripts.
     need qemu-aarch64-static qemu-user-static
     need update-binfmts binfmt-support
     need arch-test arch-test
   fi
-  if [ "$purpose" = bench ]; then
+  if [ "$task" = bench ]; then
     need prometheus-alertmanager prometheus-alertmanager
     need_postgresql
     need pip3 python3-pip
@@ -178,12 +178,12 @@ need_packages() {
     need nft nftables
     need unshare util-linux
   fi
-  if [ "$purpose" = test-all ]; then
+  if [ "$task" = test-all ]; then
     need clickhouse-server CLICKHOUSE
     need influxd influxdb
     need rabbitmq-server rabbitmq-server
   fi
-  if [ "$purpose" = test ] || [ "$purpose" = test-all ]; then
+  if [ "$task" = test ] || [ "$task" = test-all ]; then
     need runc runc
     need_podman
     need containerd containerd
@@ -213,7 +213,7 @@ need_packages() {
     need rsyslogd rsyslog
     [ -n "$(find /usr/lib -path '*/rsyslog/lmnsd_ossl.so' -print -quit)" ] || missing+=(rsyslog-openssl)
     python3 -c 'import ensurepip' 2>/dev/null || missing+=(python3-venv)
-    # The OTLP collector links to it.
+    # The OTLP collector links against libpython.
     [[ $(ldconfig -p) == *"$(libpython).so"* ]] || missing+=(LIBPYTHON)
     need unshare util-linux
     need find findutils
@@ -224,7 +224,7 @@ need_packages() {
     need fusermount fuse3
     first_command chromium-headless-shell chromium-browser google-chrome >/dev/null || need_chromium CHROMIUM
   fi
-  if [ "$purpose" = check ]; then
+  if [ "$task" = check ]; then
     need git git
     need shfmt shfmt
     # Each major version of clang-format breaks lines differently.
@@ -232,23 +232,24 @@ need_packages() {
   fi
 }
 
-# Tells the user of another distribution what to install. Only the packages for building are translated.
-how_to_install() {
+# Prints installation instructions for distributions without apt. Only the build dependencies are
+# mapped to dnf package names.
+install_hint() {
   local names=" ${missing[*]} "
   names=${names/ CLANG / clang llvm }
   names=${names/ CHROMIUM / chromium }
   names=${names/ LIBPYTHON / libpython3 }
   names=${names/ DOCKER_CLI / docker-cli }
   names=${names/ CLICKHOUSE / clickhouse-server }
-  if [ "$purpose" = build ] && command -v dnf >/dev/null; then
+  if [ "$task" = build ] && command -v dnf >/dev/null; then
     names=${names/ build-essential / gcc }
-    echo "run \`sudo dnf install${names/ libbpf-dev / libbpf-devel }\`, and repeat the command" | sed 's/ `,/`,/'
+    echo "run \`sudo dnf install${names/ libbpf-dev / libbpf-devel }\`, and try again" | sed 's/ `,/`,/'
   else
-    echo "install what Debian calls${names}with your package manager, and repeat the command"
+    echo "install the equivalents of the Debian packages${names}and try again"
   fi
 }
 
-# Prints the first of these packages that the distribution has.
+# Prints the first of the given packages that is available from apt.
 first_package() {
   local name
   for name in "$@"; do [[ $(LC_ALL=C apt-cache policy "$name") =~ Candidate:\ [0-9] ]] && {
@@ -272,7 +273,7 @@ readonly apt_options=(--no-install-recommends --no-remove --no-upgrade)
 
 plan_packages() {
   [ ${#missing[@]} -gt 0 ] || return 0
-  command -v apt-get >/dev/null || fail "$(how_to_install)"
+  command -v apt-get >/dev/null || fail "$(install_hint)"
   update_package_lists
 
   local packages=() package
@@ -286,7 +287,7 @@ plan_packages() {
       CHROMIUM) package=$(first_package chromium-headless-shell chromium) ;;
       LIBPYTHON) package=$(first_package "$(libpython)"{,t64}) ;;
       DOCKER_CLI) package=$(first_package docker-cli docker.io) ;;
-      CLICKHOUSE) package=$(first_package clickhouse-server) || say "this distribution has no clickhouse-server" ;;
+      CLICKHOUSE) package=$(first_package clickhouse-server) || say "clickhouse-server is not available from apt" ;;
       mmdebstrap) packages+=(arch-test debian-archive-keyring gpg) ;;
     esac
     [ -z "$package" ] || packages+=("$package")
@@ -298,7 +299,7 @@ plan_packages() {
     fail "$changes"$'\n'"the required packages conflict with this system; use a virtual machine"
   new=$(awk '$1 == "Inst" && $3 !~ /^\[/ { print $2 }' <<<"$changes" | sort | xargs)
   upgraded=$(awk '$1 == "Inst" && $3 ~ /^\[/ { print $2 }' <<<"$changes" | sort | xargs)
-  plan "system packages, with their services disabled: $new${upgraded:+$'\n'They require upgrades of: $upgraded}" \
+  plan "system packages, with their services disabled: $new${upgraded:+$'\n'These will also be upgraded: $upgraded}" \
     apt_install "${packages[@]}"
 }
 
@@ -332,13 +333,13 @@ apt_install() { # apt_install PACKAGE...
 
 version_at_least() { [ "$(printf '%s\n%s\n' "$2" "$1" | sort -V | head -n 1)" = "$2" ]; }
 
-rust_is_good() {
+has_supported_rust() {
   command -v cargo >/dev/null && command -v rustc >/dev/null &&
     version_at_least "$(rustc --version | awk '{print $2}')" "$rust_minimum"
 }
 
 need_rust() {
-  ! rust_is_good || return 0
+  ! has_supported_rust || return 0
   local hint="Rust $rust_minimum or newer is required; install it from https://rustup.rs and try again"
 
   if ! command -v rustup >/dev/null; then
@@ -364,8 +365,9 @@ need_cargo_tool() { # need_cargo_tool SUBCOMMAND CRATE
   cargo "$1" --version >/dev/null 2>&1 || plan "$2 with Cargo (takes a few minutes)" cargo install --locked --quiet "$2"
 }
 
-# Emulators of AWS, Google Cloud Storage and Kafka, an OTLP collector, a generator of gRPC clients, a fuzzer for the REST API,
-# the schemas of Kubernetes, and ClickHouse: Debian's is too old for the history. Each package is from its own makers.
+# AWS, Google Cloud Storage and Kafka emulators, an OTLP collector, a gRPC client generator, a REST
+# API fuzzer, Kubernetes schemas, and ClickHouse (Debian's version is too old for the history
+# store). Each package is published by its upstream project.
 need_python_tools() {
   local packages=('moto[s3]==5.2.7' flask flask-cors gcp-storage-emulator==2026.7.19 confluent-kafka==2.16.1 rotel==0.0.1a15
     grpcio-tools==1.86.0 schemathesis==4.32.5 kubernetes-validate==1.37.0 chdb-core==26.11.1)
@@ -405,10 +407,10 @@ copy_confined_servers() {
   done
 }
 
-# Whether the last installation to this directory had the same packages.
+# Succeeds if the last install into DIRECTORY used the same package list.
 is_installed() { [ "$(cat "$1/installed" 2>/dev/null)" = "${*:2}" ]; } # is_installed DIRECTORY PACKAGE...
 
-# Installs programs that Debian 12 does not have to .tools/NAME/bin.
+# Installs tools that Debian 12 doesn't package into .tools/NAME/bin.
 need_conda_packages() { # need_conda_packages NAME PACKAGE...
   ! is_installed "$tools/$1" "${@:2}" || return 0
   if ! command -v micromamba >/dev/null && [[ ${steps[*]} != *install_micromamba* ]]; then
@@ -458,7 +460,8 @@ install_micromamba() {
   mv "$download" "$tools/path/micromamba"
 }
 
-# Package lists that include arm64, for APT_CONFIG=.tools/apt/config. Those of the machine stay as they are.
+# Fetches private package lists that include arm64, leaving the system's lists untouched. Use them
+# with APT_CONFIG=.tools/apt/config.
 update_arm64_lists() {
   mkdir -p "$tools"/apt/{lists,archives}/partial
   printf '%s;\n' "Dir::State::Lists \"$tools/apt/lists\"" "Dir::Cache \"$tools/apt\"" 'Debug::NoLocking "true"' \
@@ -466,8 +469,8 @@ update_arm64_lists() {
   APT_CONFIG=$tools/apt/config apt-get update -qq
 }
 
-# The standard library for arm64 must be from the same build as the compiler. If rustup does not have it, Debian's
-# compiler is unpacked to .tools/rust, where only dev/cross.sh uses it.
+# The arm64 standard library must come from the same build as the compiler. If rustup can't provide
+# it, Debian's compiler is unpacked into .tools/rust, where only dev/cross.sh uses it.
 need_rust_for_arm64() {
   [ -d "$(rustc --print target-libdir --target aarch64-unknown-linux-gnu 2>/dev/null)" ] || [ -x "$tools/rust/rustc" ] ||
     plan "Rust for arm64" install_rust_for_arm64
@@ -483,20 +486,20 @@ install_rust_for_arm64() {
     cd "$rust"
     export APT_CONFIG=$tools/apt/config
     libraries=$(apt-cache depends --recurse --important rustc-web | grep -E '^lib(std-rust-web-[0-9.]+|llvm[0-9]+|z3-[0-9]+|edit2|xml2)$') ||
-      fail "neither rustup nor the package rustc-web has Rust for arm64"
-    # shellcheck disable=SC2086 # several names
+      fail "neither rustup nor the rustc-web package provides Rust for arm64"
+    # shellcheck disable=SC2086 # word splitting is intended
     apt-get download -qq rustc-web libstd-rust-web-dev{,:arm64} $libraries
     for package in ./*.deb; do dpkg-deb -x "$package" . && rm "$package"; done
   )
   install -m 755 /dev/stdin "$rust/rustc" <<'END'
 #!/bin/bash
-# Not dash, which drops variables of Cargo with a hyphen in their names.
+# Use Bash, because dash drops Cargo's environment variables that have hyphens in their names.
 usr=$(dirname "$0")/usr
 LD_LIBRARY_PATH=$usr/lib/x86_64-linux-gnu${LD_LIBRARY_PATH:+:$LD_LIBRARY_PATH} exec "$usr/bin/rustc" --sysroot "$usr" "$@"
 END
 }
 
-# Unpacks qemu to .tools/qemu, because its package conflicts with other versions of qemu-utils.
+# Unpacks QEMU into .tools/qemu, because its package conflicts with other versions of qemu-utils.
 need_qemu() { # need_qemu PACKAGE PROGRAM
   PATH=$PATH:$tools/qemu command -v "$2" >/dev/null || plan "$1 in .tools/qemu" install_qemu "$@"
 }
@@ -527,20 +530,20 @@ need_images() { # need_images NAME...
   fi
 
   mkdir -p "$tools/images"
-  for name in "$@"; do "$build" --check "$name" || plan "the test host image $name" as_root "$build" "$name"; done
+  for name in "$@"; do "$build" --check "$name" || plan "the $name test host image" as_root "$build" "$name"; done
 }
 
 need_mdbook() { command -v mdbook >/dev/null || need_conda_packages mdbook mdbook=0.5; }
 
-# Packages for the tests of the web UI.
+# Dependencies for the web UI tests.
 need_web_packages() {
   need_node
   [ aggregator/web/node_modules/.package-lock.json -nt aggregator/web/package-lock.json ] ||
     plan "npm packages in aggregator/web/node_modules" env --chdir=aggregator/web npm ci --silent --no-audit --no-fund
 }
 
-# Installs what deploy/packages/compile.sh needs besides the compilers: cargo-auditable, and the headers and libraries of an
-# old glibc in .tools/glibc-ARCHITECTURE.
+# Installs what deploy/packages/compile.sh needs besides the compilers: cargo-auditable, and an old
+# glibc sysroot in .tools/glibc-ARCHITECTURE.
 need_compile_tools() { # need_compile_tools ARCHITECTURE...
   local -A sysroots=([amd64]=sysroot_linux-64 [arm64]=sysroot_linux-aarch64)
   local architecture
@@ -550,13 +553,13 @@ need_compile_tools() { # need_compile_tools ARCHITECTURE...
   need_cargo_tool auditable cargo-auditable
 }
 
-# Unpacks what archives and images take from the distribution to .tools/system/ARCHITECTURE. The description of each
-# package is where scanners look for it in an image without dpkg.
+# Unpacks the distribution files that ship in archives and images into .tools/system/ARCHITECTURE.
+# Package metadata goes in status.d, where scanners expect it in images without dpkg.
 install_system_files() { # install_system_files ARCHITECTURE
   local system=$tools/system/$1 package runtime
   rm -rf "$system" "$system.new"
   mkdir -p "$system.new/var/lib/dpkg/status.d"
-  # It contains the copyright file of libgcc-s1.
+  # This package contains libgcc-s1's copyright file.
   runtime=$(grep -o -m 1 'gcc-[0-9]*-base' <<<"$(apt-cache depends "libgcc-s1:$1")")
   (
     cd "$system.new"
@@ -576,7 +579,7 @@ install_release_system_files() {
   for architecture in amd64 arm64; do APT_CONFIG=$tools/apt/config install_system_files $architecture; done
 }
 
-# The npm packages that are part of the web UI, for their licences.
+# Installs the npm packages bundled in the web UI, so their licenses can be collected.
 need_bundled_web_packages() {
   need_node
   cmp -s aggregator/web/package-lock.json "$tools/web/installed" || plan "npm packages in .tools/web" install_bundled_web_packages
@@ -590,7 +593,7 @@ install_bundled_web_packages() {
 need_packages
 plan_packages
 need_rust
-case $purpose in
+case $task in
   build) ;;
   cross) need_rust_for_arm64 ;;
   lab) need_images lab ;;
@@ -622,7 +625,8 @@ case $purpose in
     ;;
   cluster)
     need_nextest
-    need_conda_packages cluster kubernetes=1.34 kubernetes-helm etcd coredns traefik=3 prometheus # Debian's has no discovery for Kubernetes
+    # Debian builds Prometheus without Kubernetes service discovery.
+    need_conda_packages cluster kubernetes=1.34 kubernetes-helm etcd coredns traefik=3 prometheus
     need_web_packages
     ;;
   bench)
@@ -633,9 +637,9 @@ case $purpose in
     need_nextest
     need_python_tools
     need_conda_packages small-servers ntfy=2 mailpit=1
-    [ "$purpose" = test ] || need_large_servers
+    [ "$task" = test ] || need_large_servers
     need_images detection-quick
-    [ "$purpose" = test ] || need_images lab
+    [ "$task" = test ] || need_images lab
     command -v helm >/dev/null || need_conda_packages kubernetes kubernetes-helm
     # Debian's package would start a server that listens on all addresses.
     need_conda_packages openssh openssh=10
@@ -647,10 +651,12 @@ case $purpose in
   check)
     command -v cargo-deny >/dev/null || need_conda_packages deny cargo-deny=0.19
     command -v actionlint >/dev/null || need_conda_packages actionlint actionlint=1
+    # The version is pinned because each release adds words to the dictionary.
+    need_conda_packages typos typos=1.47
     need_web_packages
     ;;
-  *) fail "unknown purpose '$purpose': expected build, cross, test, test-all, lab, detection, docs, packages, release, test-packages, cluster, kernels, fuzz, check or bench" ;;
+  *) fail "unknown task '$task': expected build, cross, test, test-all, lab, detection, docs, packages, release, test-packages, cluster, kernels, fuzz, check or bench" ;;
 esac
 
 run_plan
-if [ "$purpose" = test ] || [ "$purpose" = test-all ]; then copy_confined_servers; fi
+if [ "$task" = test ] || [ "$task" = test-all ]; then copy_confined_servers; fi

@@ -1,6 +1,6 @@
-# Tests each change with `make test`. Each night and for a tag, it runs `make test-all` and the mutants.
-# Each night it also runs `make test-kernels`.
-# For a tag vVERSION, it then creates, tests and publishes a release: see docs/tasks/releases.md.
+# Runs `make test` on every change. Nightly and tag builds run `make test-all` and the mutation tests instead, and
+# nightly builds also run `make test-kernels`. A vVERSION tag then builds, tests and publishes a release; see
+# docs/tasks/releases.md.
 name: CI
 
 on:
@@ -30,7 +30,7 @@ jobs:
       - uses: actions/checkout@v4
         with:
           persist-credentials: false
-      # New versions of clippy have new lints.
+      # Pin the toolchain, because new Clippy versions add lints.
       - run: rustup toolchain install 1.95 --profile minimal --component clippy,rustfmt && rustup default 1.95
       - uses: Swatinem/rust-cache@v2
         with:
@@ -38,17 +38,17 @@ jobs:
           save-if: ${{ github.ref == 'refs/heads/main' }}
       - run: make compat-data
       - run: make check
-      # GitHub sets CI, so a test fails if something that it needs is missing.
+      # GitHub sets CI, which makes tests fail when a prerequisite is missing.
       - run: make "$TESTS"
       - if: env.TESTS == 'test-all'
         run: make mutants
-      - name: Keep the time of each test
+      - name: Upload test timings
         if: always()
         uses: actions/upload-artifact@v4
         with:
           name: test-times
           path: target/nextest/*/junit.xml
-      - name: Let the cache read the kernel images
+      - name: Make kernel images readable for caching
         if: env.TESTS == 'test-all'
         run: sudo chown --recursive "$USER" target
 
@@ -62,10 +62,10 @@ jobs:
           persist-credentials: false
       - run: rustup toolchain install 1.95 --profile minimal --target aarch64-unknown-linux-gnu && rustup default 1.95
       - run: make test-kernels
-      - name: Let the next step read the files of root
+      - name: Make console logs readable
         if: failure()
         run: sudo chown --recursive "$USER" target/kernels/runs
-      - name: Keep the console logs
+      - name: Upload console logs
         if: failure()
         uses: actions/upload-artifact@v4
         with:
@@ -77,18 +77,18 @@ jobs:
     needs: test
     runs-on: ubuntu-24.04
     timeout-minutes: 240
-    # It holds the secrets COSIGN_PRIVATE_KEY and COSIGN_PASSWORD.
+    # Provides the COSIGN_PRIVATE_KEY and COSIGN_PASSWORD secrets.
     environment: release
     permissions:
       contents: write
       packages: write
-    # The programs need the C library of this Debian or a newer one, and the images contain it.
+    # The images ship this Debian release's C library.
     container:
       image: debian:12
-      # For buildah, and for the network namespace of the test.
+      # Required by buildah and by the release test's network namespace.
       options: --privileged
     env:
-      # The kernel cannot put an overlay on the overlay of the container.
+      # overlayfs can't be stacked on the container's own overlayfs.
       STORAGE_DRIVER: vfs
       SOURCE_URL: ${{ github.server_url }}/${{ github.repository }}
     steps:
@@ -99,11 +99,11 @@ jobs:
       - name: Check the tag
         run: |
           source deploy/packages/common.sh
-          [ "$GITHUB_REF_NAME" = "v$version" ] || fail "the version in Cargo.toml is $version"
+          [ "$GITHUB_REF_NAME" = "v$version" ] || fail "tag does not match Cargo.toml version $version"
           git config --global --add safe.directory "$PWD"
           echo "REGISTRY=ghcr.io/${GITHUB_REPOSITORY_OWNER,,}" >>"$GITHUB_ENV"
           echo "$HOME/.cargo/bin" >>"$GITHUB_PATH"
-      # The first half of `make release`, so that the build scripts of crates do not have the key in their environment.
+      # Run the first half of `make release` separately, so that crate build scripts never see the signing key.
       - run: make release-binaries
       - name: Create the release
         run: deploy/packages/release.sh "$REGISTRY"
