@@ -1,5 +1,4 @@
-//! An alert as stored in the log and the state: the fields that decisions need, and the original
-//! message.
+//! The stored form of an alert: the original message plus the fields that the state machine needs.
 
 use std::fmt;
 use std::sync::Arc;
@@ -15,17 +14,17 @@ use tiercel_proto::{ConvertError, v1};
 
 use crate::{GroupKey, InhibitionKey, UnixMillis, rfc3339};
 
-/// Who delivered an alert to the cluster. The cluster determines this itself, because the fields of
-/// an alert can claim anything.
+/// Who delivered an alert to the cluster. The cluster determines this itself, because alert fields
+/// are untrusted.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Sender {
-    /// The way on which the alert arrived.
+    /// How the alert arrived.
     pub kind: SenderKind,
-    /// Name in the certificate of an agent, address of a client of the HTTP input, or empty.
+    /// The agent's certificate name or the HTTP client's address. Empty for the cluster itself.
     pub name: Text,
 }
 
-/// The way on which an alert arrived.
+/// How an alert arrived.
 #[derive(
     Debug,
     Clone,
@@ -43,7 +42,7 @@ pub struct Sender {
 pub enum SenderKind {
     /// An agent, identified by its certificate.
     Agent,
-    /// The HTTP input, which needs no authentication.
+    /// The HTTP input, which may be unauthenticated.
     HttpInput,
     /// The cluster itself.
     Cluster,
@@ -62,8 +61,8 @@ impl Sender {
         self.kind == SenderKind::Agent
     }
 
-    /// Returns the sender whose shares and rate limits an alert about this host counts against. An
-    /// alert of the cluster itself counts against the node that it is about.
+    /// Returns the sender whose quotas and rate limits apply to an alert about `hostname`. Internal
+    /// alerts count against the node that they're about.
     pub(crate) fn originator(&self, hostname: &Text) -> Self {
         match self.kind {
             SenderKind::Agent | SenderKind::HttpInput => self.clone(),
@@ -82,13 +81,13 @@ impl SenderKind {
     }
 }
 
-/// An alert that the leader parsed and routed before it was proposed.
+/// An alert that the receiving member parsed and routed before proposing it.
 ///
-/// The leader computes fingerprint and routes and writes them to the log. So all replicas reach the
-/// same state, even with different configurations or matcher versions.
+/// The fingerprint and routes are written to the log, so all replicas reach the same state even if
+/// their configurations or matcher versions differ.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StoredAlert {
-    /// When the event happened by the clock of its node, in nanoseconds since 1970.
+    /// The event time according to the node's clock, in nanoseconds since the Unix epoch.
     pub time_nanos: u64,
     pub rule: Text,
     pub priority: Priority,
@@ -96,71 +95,72 @@ pub struct StoredAlert {
     pub hostname: Text,
     /// Who delivered the alert to the cluster.
     pub sender: Sender,
-    /// Where it happened: a Kubernetes workload, a container image on a host, or a host.
+    /// Where the event happened: a Kubernetes workload, a container image on a host, or a host.
     pub resource: Text,
-    /// The name of the pod; empty outside of Kubernetes.
+    /// The pod name. Empty outside Kubernetes.
     pub pod: Text,
-    /// Who or what is behind the alert, which decides its incident.
+    /// Who or what is behind the alert. Determines which incident it joins.
     pub origin: Origin,
-    /// The incident group for an incident that begins with this alert.
+    /// The incident group to use if this alert opens an incident.
     pub incident_group: IncidentGroupKey,
     pub tactics: Tactics,
-    /// Whether the cluster reports with the alert that a component is healthy again.
+    /// Whether this is an internal alert reporting that a component recovered.
     pub is_recovery: bool,
-    /// Identity of the finding.
+    /// Identifies the finding.
     pub fingerprint: Fingerprint,
-    /// Identity of the finding without its resource: the same act on another resource has the same
-    /// key.
+    /// Identifies the finding regardless of resource, so the same activity has the same key
+    /// everywhere.
     pub spread_key: SpreadKey,
-    /// Receivers selected by the route tree, in its order, each once.
+    /// The receivers selected by the routing tree, in order and deduplicated.
     pub targets: Arc<[Target]>,
-    /// Time interval that mutes the selected routes, if the alert has no receiver for this reason.
+    /// The time interval that muted the matching routes, if that left the alert without receivers.
     pub muted_by: Option<Text>,
     /// Inhibition rules that match the alert.
     pub inhibitions: Arc<[Inhibition]>,
     /// The alert as an encoded Protobuf message, without its processes.
     pub body: Bytes,
-    /// The processes of the alert as an encoded [`v1::AlertProcesses`]. Only the history stores them.
+    /// The alert's processes as an encoded [`v1::AlertProcesses`]. Only the history stores them.
     pub processes: Bytes,
-    /// The response record that an agent attached. Such an alert is logged instead of triaged.
+    /// The response record that an agent attached. Alerts with a record are logged instead of
+    /// triaged.
     pub response: Option<Box<Record>>,
 }
 
-/// A receiver of an alert.
+/// A receiver that an alert was routed to.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Target {
     pub receiver: Text,
     pub audience: Audience,
-    /// The group of the finding, if its route has `group_by`.
+    /// The finding's group, if its route sets `group_by`.
     pub group: Option<Arc<Grouping>>,
 }
 
-/// Who reads the notifications of a receiver.
+/// Who reads a receiver's notifications.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Audience {
-    /// People get one thread for each incident group.
+    /// People get one thread per incident group.
     People,
-    /// Programs get each finding.
-    Programs,
+    /// Integrations get every finding.
+    Integrations,
 }
 
 impl Target {
-    /// A receiver that gets a notification for each finding.
-    pub fn alone(receiver: impl Into<Text>) -> Self {
+    /// Creates a target that gets a separate notification for each finding.
+    pub fn ungrouped(receiver: impl Into<Text>) -> Self {
         Self {
             receiver: receiver.into(),
-            audience: Audience::Programs,
+            audience: Audience::Integrations,
             group: None,
         }
     }
 }
 
-/// A group of findings, and its timers.
+/// A group of findings and its timers.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Grouping {
-    /// Hash of receiver, route and label values.
+    /// A hash of the receiver, route and label values.
     pub key: GroupKey,
-    /// Labels shared by all findings of the group, for display.
+    /// Labels shared by all findings in the group, for display.
     pub labels: Vec<(Text, Text)>,
     /// `group_wait`: delay between the first finding and the first notification.
     pub wait_ms: u64,
@@ -170,7 +170,8 @@ pub struct Grouping {
     pub repeat_interval_ms: u64,
 }
 
-/// The result of one inhibition rule for an alert. The leader computes it, as it does for routes.
+/// The result of one inhibition rule for an alert. The receiving member computes it, as it does for
+/// routes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Inhibition {
     /// Hash of the rule and the values of its `equal` labels.
@@ -182,11 +183,11 @@ pub struct Inhibition {
 }
 
 impl StoredAlert {
-    /// Derives the identity of an alert, which has no receivers yet. `body` is the encoded alert
-    /// without its processes.
+    /// Creates an unrouted alert and derives its identity. `body` is the encoded alert without its
+    /// processes.
     pub fn new(alert: &Alert, sender: Sender, body: Bytes) -> Self {
-        // For the HTTP input, the sender's name is only an address, possibly that of a proxy. So
-        // this name identifies the alert only if the alert has no host name.
+        // For the HTTP input, the sender name is just an address, possibly a proxy's. Use it only
+        // if the alert has no hostname.
         let uses_sender_name = sender.is_agent() || alert.hostname.is_empty();
         let sender_name = if uses_sender_name { &*sender.name } else { "" };
         let identity = alert.identity(sender.kind.name(), sender_name);
@@ -205,7 +206,7 @@ impl StoredAlert {
             pod: pod.unwrap_or_default(),
             origin: identity.origin,
             incident_group: identity.incident_group,
-            tactics: Tactics::of(alert.tactics()),
+            tactics: Tactics::from_names(alert.tactics()),
             is_recovery,
             fingerprint: identity.fingerprint,
             spread_key: identity.spread_key,
@@ -218,7 +219,7 @@ impl StoredAlert {
         }
     }
 
-    /// Returns the sender whose shares and rate limits the alert counts against.
+    /// Returns the sender whose quotas and rate limits apply to this alert.
     pub(crate) fn originator(&self) -> Sender {
         self.sender.originator(&self.hostname)
     }
@@ -246,22 +247,23 @@ impl fmt::Debug for StoredAlert {
     }
 }
 
-/// Why a stored alert cannot be decoded. This is a bug: it was parsed before it was proposed.
+/// An error decoding a stored alert. This indicates a bug, since alerts are parsed before they're
+/// proposed.
 #[derive(Debug, thiserror::Error)]
 pub enum DecodeAlertError {
-    /// The bytes are no Protobuf message.
+    /// The bytes aren't a valid Protobuf message.
     #[error("failed to decode stored alert")]
     Message(#[from] prost::DecodeError),
-    /// The message is no valid alert.
+    /// The message isn't a valid alert.
     #[error("failed to read stored alert")]
     Alert(#[from] ConvertError),
 }
 
-/// The output field in which an alert of the cluster says how its component is. With the value `ok`,
-/// the alert resolves the incident of the component that its field `origin.name` names.
+/// The output field that holds the component's health in an internal alert. A value of `ok`
+/// resolves the incident for the component named in `origin.name`.
 pub const COMPONENT_STATE_FIELD: &str = "component.state";
 
-/// Creates an alert of the cluster about itself, without host name and fields.
+/// Creates an alert about the cluster itself, with no hostname or fields.
 pub fn internal_alert(rule: &str, priority: Priority, message: &str, now: UnixMillis) -> Alert {
     Alert {
         time: Timestamp(now.0.saturating_mul(1_000_000)),

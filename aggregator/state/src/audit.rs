@@ -1,4 +1,4 @@
-//! The audit log: every change that a person or program made, with its author.
+//! The audit log, which records every change made by a user or program.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::fmt;
@@ -8,13 +8,13 @@ use tiercel_alert::Text;
 
 use super::UnixMillis;
 
-/// Limit for the audit log, enough for months of a busy team. Beyond it, the most frequent pair of
-/// author and action loses its oldest entry. Otherwise a viewer could remove the traces of
-/// everybody else by saving a view a thousand times.
+/// The audit log's capacity, enough for months on a busy team. When it's full, the oldest entry for
+/// the most frequent author-action pair is evicted. With plain FIFO eviction, a viewer could flush
+/// out everyone else's entries by saving a view a thousand times.
 const ENTRIES_MAX: usize = 1_000;
 
-/// Limit for each text of an entry. Every member keeps all of them in memory, and the matchers of
-/// one silence can have 64 KiB.
+/// The maximum length of each string in an entry. Every member keeps the log in memory, and a
+/// single silence can have 64 KiB of matchers.
 const TEXT_BYTES_MAX: usize = 512;
 
 /// Who requested a change. Commands without an author are proposed by the leader itself.
@@ -22,7 +22,7 @@ const TEXT_BYTES_MAX: usize = 512;
 pub struct Author {
     /// How the author authenticated.
     pub kind: AuthorKind,
-    /// Name in the certificate, of the user, or of the token.
+    /// The certificate, user or token name.
     pub name: Text,
 }
 
@@ -32,16 +32,16 @@ pub struct Author {
 pub enum AuthorKind {
     /// A person or program with a client certificate.
     Certificate,
-    /// A person who has logged in.
+    /// A logged-in user.
     User,
     /// A person or program with a bearer token.
     Token,
-    /// A member of the cluster that acts by itself.
+    /// A cluster member acting automatically.
     Member,
     Agent,
     /// A person who followed a link in a notification.
     Link,
-    /// A person in PagerDuty.
+    /// A PagerDuty user.
     #[strum(serialize = "pagerduty")]
     PagerDuty,
 }
@@ -61,8 +61,8 @@ impl Author {
         }
     }
 
-    /// Returns the name of the person. For a token, which is named `user/token`, that is the user.
-    pub fn person(&self) -> &str {
+    /// Returns the username. For a token named `user/token`, this is `user`.
+    pub fn username(&self) -> &str {
         self.name
             .split_once('/')
             .map_or(&*self.name, |(user, _)| user)
@@ -70,8 +70,8 @@ impl Author {
 }
 
 impl fmt::Display for Author {
-    /// Writes the name, with the kind of author unless that is a certificate or a user. Names
-    /// contain no spaces, so a token cannot pass for a person.
+    /// Writes the name and, except for certificates and users, the kind of author. Names can't
+    /// contain spaces, so a token can't impersonate a user.
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.kind {
             AuthorKind::Certificate | AuthorKind::User => formatter.write_str(&self.name),
@@ -83,10 +83,10 @@ impl fmt::Display for Author {
     }
 }
 
-/// A change as the audit log describes it.
+/// A change recorded in the audit log.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Change {
-    /// Verb and kind of the object, such as `expire silence`.
+    /// A verb and an object type, such as `expire silence`.
     pub action: Text,
     /// ID or name of the object.
     pub object: Text,
@@ -97,10 +97,10 @@ pub struct Change {
 }
 
 impl Change {
-    /// The action of an agent that joins. The object is the agent's name.
+    /// The action recorded when an agent joins. The object is the agent's name.
     pub const JOIN_AGENT: &str = "join agent";
 
-    /// Describes a change. Long texts are truncated.
+    /// Creates a change, truncating long strings.
     pub fn new(
         action: &str,
         object: impl fmt::Display,
@@ -124,23 +124,23 @@ fn truncated(text: &dyn fmt::Display) -> Text {
     }
 }
 
-/// One entry of the audit log.
+/// An audit log entry.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AuditEntry {
-    /// Time of the change.
+    /// When the change was made.
     pub at: UnixMillis,
-    /// Author of the change.
+    /// Who made the change.
     pub author: Author,
     pub change: Change,
 }
 
 impl AuditEntry {
-    fn kind(&self) -> (&str, &str) {
+    fn author_and_action(&self) -> (&str, &str) {
         (&self.author.name, &self.change.action)
     }
 }
 
-/// The latest changes.
+/// The most recent changes.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub(super) struct AuditLog(VecDeque<AuditEntry>);
 
@@ -152,27 +152,27 @@ impl AuditLog {
         self.0.push_back(entry);
     }
 
-    /// Removes the oldest entry of the most frequent pair of author and action.
+    /// Removes the oldest entry for the most frequent author-action pair.
     fn evict_one(&mut self) {
         let mut counts = BTreeMap::<_, usize>::new();
         for entry in &self.0 {
-            *counts.entry(entry.kind()).or_default() += 1;
+            *counts.entry(entry.author_and_action()).or_default() += 1;
         }
         let most_frequent = counts
             .into_iter()
             .max_by_key(|(_, count)| *count)
-            .map(|(kind, _)| kind);
+            .map(|(pair, _)| pair);
 
         if let Some(oldest) = self
             .0
             .iter()
-            .position(|entry| Some(entry.kind()) == most_frequent)
+            .position(|entry| Some(entry.author_and_action()) == most_frequent)
         {
             self.0.remove(oldest);
         }
     }
 
-    /// Returns the entries, the latest first.
+    /// Returns the entries, newest first.
     pub(super) fn iter(&self) -> impl Iterator<Item = &AuditEntry> {
         self.0.iter().rev()
     }
@@ -183,8 +183,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn number_and_size_of_entries_are_limited() {
-        // Record one entry too many, each with a text of twice the allowed size.
+    fn entry_count_and_size_are_limited() {
+        // Record one entry too many, each with a string twice the size limit.
         let mut log = AuditLog::default();
         for number in 0..=ENTRIES_MAX {
             let change = Change::new("create silence", number, "", "é".repeat(TEXT_BYTES_MAX));
@@ -196,8 +196,8 @@ mod tests {
         }
         assert_eq!(log.iter().count(), ENTRIES_MAX);
 
-        // The newest entry comes first, and its object is the last number, `ENTRIES_MAX`. Its text
-        // is cut, and the mark for the cut takes 3 bytes.
+        // The newest entry comes first. Its string is truncated, with 3 extra bytes for the
+        // ellipsis.
         let latest = log.iter().next().unwrap();
         assert_eq!(
             (&*latest.change.object, latest.change.after.len()),
@@ -215,8 +215,8 @@ mod tests {
         (0..ENTRIES_MAX).for_each(|_| log.record(entry("eve", "save view")));
         assert!(
             log.iter()
-                .any(|entry| entry.kind() == ("eve", "create silence")),
-            "a flood removes no other entries"
+                .any(|entry| entry.author_and_action() == ("eve", "create silence")),
+            "a flood should not evict other entries"
         );
     }
 }

@@ -14,14 +14,14 @@ use crate::{
     NotificationId, Policy, StoredAlert, UnixMillis, UserAction, UserActionError,
 };
 
-/// A command in the Raft log. Changes that a person, a program or a member requested have an
-/// [`Author`]; the leader proposes all others.
+/// A command in the Raft log. Changes requested by a user, program or member have an [`Author`];
+/// the rest originate with the leader.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Command {
-    /// Sets the cluster ID. Only the first such command has an effect.
+    /// Sets the cluster ID. A no-op if it's already set.
     InitCluster {
         cluster_id: Uuid,
-        /// The first format of the cluster.
+        /// The cluster's initial format version.
         format: u32,
         /// Signs links in notifications.
         link_key: LinkKey,
@@ -30,48 +30,41 @@ pub enum Command {
     Admit(Admission),
     /// Claims pending notifications, each for one delivery attempt.
     Claim {
-        /// Time of the command.
         at: UnixMillis,
         /// The leader that will send them.
         owner: Owner,
-        /// Time limit for the attempt. When it has passed, another leader may expire the claim.
+        /// The attempt's timeout, after which another leader may expire the claim.
         valid_ms: u64,
-        /// Notifications to claim.
         ids: Vec<NotificationId>,
     },
     /// Records the results of delivery attempts.
     Complete {
-        /// Time of the command.
         at: UnixMillis,
         /// The leader that sent them.
         owner: Owner,
-        /// The results.
         completions: Vec<Completion>,
     },
-    /// Expires claims of a previous leader whose time limit has passed. Their results remain
-    /// unknown.
+    /// Expires a previous leader's timed-out claims. Their results remain unknown.
     ExpireClaims {
-        /// Time of the command.
         at: UnixMillis,
-        /// Notifications to retry, each with the attempt whose claim expires.
+        /// Notifications to retry, each with the expired claim's attempt number.
         attempts: Vec<(NotificationId, u32)>,
         /// Notifications to fail because their receivers use at-most-once delivery.
         failed: Vec<(NotificationId, u32)>,
     },
-    /// Advances the time of the state.
+    /// Advances the state's clock.
     Tick {
         /// The new time.
         at: UnixMillis,
     },
-    /// Changes the members of the cluster or its format.
+    /// Changes the cluster's membership or format.
     ChangeMembership {
-        /// Time of the command.
         at: UnixMillis,
         /// Who requested it.
         author: Author,
         change: MembershipChange,
     },
-    /// Applies the action of a user.
+    /// Applies a user action.
     UserAction {
         /// When the leader received the action.
         at: UnixMillis,
@@ -79,19 +72,17 @@ pub enum Command {
         author: Author,
         action: UserAction,
     },
-    /// Applies changes of agents.
+    /// Applies agent status changes.
     UpdateAgents(AgentUpdates),
     /// Enqueues a watchdog notification.
     SendWatchdog {
-        /// Time of the command.
         at: UnixMillis,
-        /// Content and receivers of the notification.
+        /// The notification's content and receivers.
         alert: StoredAlert,
     },
-    /// Advances the cursor of an archive.
+    /// Advances an archive's cursor.
     AdvanceArchive {
         at: UnixMillis,
-        /// The result of the batch.
         batch: ArchivedBatch,
     },
 }
@@ -116,7 +107,7 @@ impl fmt::Display for Command {
             Self::ChangeMembership { author, .. } => {
                 write!(formatter, "change membership for {author}")
             }
-            Self::UserAction { author, .. } => write!(formatter, "user action of {author}"),
+            Self::UserAction { author, .. } => write!(formatter, "user action by {author}"),
             Self::UpdateAgents(agent_updates) => {
                 write!(formatter, "update {} agents", agent_updates.updates.len())
             }
@@ -133,8 +124,8 @@ impl fmt::Display for Command {
 pub struct Admission {
     /// When the leader received them.
     pub received_at: UnixMillis,
-    /// Limits of the leader. They are part of the command, so all replicas apply the same limits to
-    /// an alert.
+    /// The leader's limits. They're included in the command so that all replicas apply the same
+    /// ones.
     pub policy: Policy,
     pub batches: Vec<Batch>,
 }
@@ -147,41 +138,41 @@ pub struct Batch {
     pub items: Vec<Item>,
 }
 
-/// Where the sequence numbers of the alerts in a batch come from.
+/// The source of a batch's sequence numbers.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Numbering {
-    /// The spool of an agent. Retransmitted alerts are detected by their sequence.
+    /// An agent's spool. Retransmissions are detected by sequence number.
     Spool {
         node: Text,
         spool: SpoolId,
-        /// The number of the sender's start.
+        /// Changes every time the sender restarts.
         generation: Generation,
         lane: Lane,
-        /// Sequence of the first item.
+        /// The first item's sequence number.
         first: Sequence,
-        /// The time of the sender's alert before the first item, if the sender has named it.
+        /// The timestamp of the alert preceding this batch, if the sender provided it.
         previous_time_nanos: Option<u64>,
     },
     /// A source without sequence numbers, such as Falco's HTTP output. The state assigns the
     /// numbers.
     Direct,
-    /// The items are no alerts, but activity in the form of alerts. The state numbers it separately.
+    /// Activity wrapped in alerts. The state numbers it separately from real alerts.
     Activity,
 }
 
-/// One item of a batch.
+/// One item in a batch.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[expect(clippy::large_enum_variant, reason = "nearly all items are alerts")]
 pub enum Item {
     Alert(StoredAlert),
     /// Alerts that the agent dropped.
     Skip {
-        /// Number of skipped sequences, at least 1.
+        /// How many sequence numbers were skipped. At least 1.
         count: u64,
         /// Why they were dropped.
         reason: Text,
     },
-    /// An item that is no valid alert. It uses a sequence, so the lane does not get stuck.
+    /// An invalid alert. It still consumes a sequence number so that the lane doesn't get stuck.
     Invalid {
         /// Why it is invalid.
         reason: Text,
@@ -189,8 +180,8 @@ pub enum Item {
 }
 
 impl Item {
-    /// Number of sequences that the item covers.
-    pub fn sequences(&self) -> u64 {
+    /// Returns how many sequence numbers the item covers.
+    pub fn sequence_count(&self) -> u64 {
         match self {
             Self::Alert(_) | Self::Invalid { .. } => 1,
             Self::Skip { count, .. } => *count,
@@ -203,22 +194,22 @@ impl Item {
             Self::Skip { .. } | Self::Invalid { .. } => None,
         };
         ItemSpan {
-            sequences: self.sequences(),
+            sequences: self.sequence_count(),
             time_nanos,
         }
     }
 }
 
-/// The reply to the proposer of a command.
+/// The reply to a command's proposer.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Reply {
     /// Replies to the batches, in order.
     Admitted(Vec<BatchReply>),
-    /// The granted claims, each with the number of its attempt.
+    /// The granted claims and their attempt numbers.
     Claimed(Vec<(NotificationId, u32)>),
-    /// No result.
+    /// The command has no return value.
     Done,
-    /// The affected node ID, or why the change was rejected.
+    /// The affected member ID, or why the change was rejected.
     MembershipChanged(Result<u64, MembershipError>),
     /// Whether the action was applied.
     UserAction(Result<(), UserActionError>),
@@ -242,28 +233,28 @@ impl fmt::Display for Reply {
 pub enum BatchReply {
     /// All items up to `through` are stored.
     Accepted {
-        /// Last stored sequence; for direct batches the last assigned number.
+        /// The last sequence number stored or, for direct batches, assigned.
         through: Sequence,
     },
-    /// The batch ends before `through`, the last stored sequence. It is a retransmission if the
-    /// sender's alert with that sequence has this time, and otherwise a conflict.
+    /// The batch ends before `through`, the last stored sequence number. It's a retransmission if
+    /// the sender's alert at `through` has the timestamp `time_nanos`, and a conflict otherwise.
     Unverified { through: Sequence, time_nanos: u64 },
     /// Items before the batch are missing. Nothing was stored.
     Gap {
-        /// The next sequence that the cluster expects.
+        /// The next sequence number that the cluster expects.
         expected: Sequence,
     },
     /// The IDs belong to other alerts, or to another agent. Nothing was stored.
     Conflict,
-    /// The limit for spools is reached. Nothing was stored.
+    /// The spool limit was reached. Nothing was stored.
     Full,
 }
 
 /// The result of applying a command.
 #[derive(Debug, Clone, PartialEq)]
-pub struct Applied {
+pub struct ApplyResult {
     /// Reply to the proposer.
     pub reply: Reply,
-    /// Actions for this node.
+    /// Side effects for this member to perform.
     pub effects: Vec<Effect>,
 }

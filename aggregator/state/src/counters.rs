@@ -1,4 +1,4 @@
-//! Replicated counters, and the equations that hold between them.
+//! Replicated counters and their invariants.
 
 use std::collections::BTreeMap;
 
@@ -7,109 +7,107 @@ use tiercel_alert::Text;
 
 use super::{AlertOutcome, FailureReason};
 
-/// Limit for drop reasons with a counter of their own. Agents send the reasons, so their number
-/// must be bounded.
+/// The maximum number of distinct drop reasons. Reasons come from agents, so they must be bounded.
 const DROP_REASONS_MAX: usize = 32;
-/// Reason under which all others are counted.
+/// The catch-all for reasons beyond the limit.
 const OTHER_REASONS: &str = "other";
 
-/// The reason that agents give for skipped alerts that are not lost: a previous cluster had them.
+/// The skip reason for alerts that a previous cluster acked. These don't count as dropped.
 const ACKED_BY_PREVIOUS_CLUSTER: &str = "acked_by_previous_cluster";
 
 /// The skip reason for alerts that this cluster has already counted under other IDs.
 const ACKED_UNDER_PREVIOUS_ID: &str = "acked_under_previous_id";
 
-/// Totals since the cluster was created; equal on all replicas at the same log index.
+/// Totals since the cluster was created. Identical on all replicas at the same log index.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Counters {
     /// Accepted alerts, each counted once.
     pub accepted: u64,
     /// Alerts received again with the same ID.
     pub retransmitted: u64,
-    /// Items that were no valid alerts.
+    /// Items that weren't valid alerts.
     pub invalid: u64,
     /// Alerts dropped by agents, by reason.
     pub dropped: BTreeMap<Text, u64>,
-    /// Alerts that agents skipped because a previous cluster, whose state was lost, had acked them.
+    /// Alerts that agents skipped because they were acked by a previous cluster whose state was
+    /// lost.
     pub acked_by_previous_cluster: u64,
     /// Batches rejected because items before them were missing.
     pub gaps: u64,
     /// Batches rejected because another agent owns the spool ID.
     pub conflicts: u64,
-    /// Batches rejected because the limit for spools was reached.
+    /// Batches rejected because the spool limit was reached.
     pub producers_rejected: u64,
-    /// Lanes of spools removed because they were inactive.
+    /// Spool lanes removed due to inactivity.
     pub producers_expired: u64,
-    /// Messages with activity that were stored for an incident. They are no alerts.
+    /// Activity messages stored for incidents. These don't count as alerts.
     pub activity: u64,
 
-    /// Accepted alerts whose finding was already notified within its deduplication window.
+    /// Accepted alerts whose finding was already reported within its deduplication window.
     pub duplicates: u64,
-    /// Accepted alerts without a receiver.
+    /// Accepted alerts that weren't routed to any receiver.
     pub no_route: u64,
     /// Accepted alerts that triggered a notification to at least one receiver.
     pub notified: u64,
-    /// Accepted alerts above the rate limit of their rule.
+    /// Accepted alerts that exceeded their rule's rate limit.
     pub rate_limited: u64,
     /// Accepted alerts suppressed by a silence.
     pub silenced: u64,
-    /// Accepted alerts of acknowledged incidents.
+    /// Accepted alerts suppressed because their incident was acknowledged.
     pub acknowledged: u64,
     /// Accepted alerts suppressed by an inhibition rule.
     pub inhibited: u64,
-    /// Accepted alerts whose routes a time interval muted.
+    /// Accepted alerts whose routes were muted by a time interval.
     pub muted: u64,
-    /// Accepted alerts that were counted in an overflow incident, because their sender had no room.
+    /// Accepted alerts added to an overflow incident because their sender was over quota.
     pub overflowed: u64,
-    /// Source alerts of inhibition rules that inhibit nothing, because their sender had too many.
+    /// Inhibition source alerts ignored because their sender was over quota.
     pub inhibition_sources_dropped: u64,
 
-    /// Pairs of alert and receiver: each notified or rate-limited alert counts once for each of its
-    /// receivers. The next five counters add up to this one.
+    /// Alert-receiver pairs: each notified or rate-limited alert counts once per receiver. This is
+    /// the sum of the next five counters.
     pub routed: u64,
-    /// Pairs of alert and receiver that became a notification for one finding.
+    /// Pairs sent in a single-finding notification.
     pub routed_notified: u64,
-    /// Pairs of alert and receiver that went into a summary because of the rate limit of the rule.
+    /// Pairs summarized because of the rule's rate limit.
     pub routed_rate_limited: u64,
-    /// Pairs of alert and receiver that went into a summary because too many notifications were
-    /// pending.
+    /// Pairs summarized because too many notifications were pending.
     pub routed_overflowed: u64,
-    /// Pairs of alert and receiver that waited for other findings of their conversation.
+    /// Pairs batched with other findings in their conversation.
     pub routed_grouped: u64,
-    /// Pairs of alert and receiver whose finding was already waiting.
+    /// Pairs whose finding was already waiting to be sent.
     pub routed_known: u64,
-    /// Pairs of alert and receiver that have waited, also in a summary, and are now part of a
-    /// notification.
+    /// Batched or summarized pairs that have since been included in a notification.
     pub routed_sent_later: u64,
-    /// Pairs of alert and receiver that a silence or a resolution has cancelled while they waited.
-    pub routed_cancelled: u64,
+    /// Waiting pairs that were canceled by a silence or resolution.
+    pub routed_canceled: u64,
 
     /// Notifications created: findings, groups and rate-limit summaries.
     pub notifications: u64,
     /// Notifications delivered.
     pub delivered: u64,
-    /// Notifications failed, by reason.
+    /// Failed notifications, by reason.
     pub failed: BTreeMap<FailureReason, u64>,
-    /// Messages evicted because there were too many; they are not updated any more.
+    /// Messages evicted because their sender was near its quota. They're no longer updated.
     pub messages_evicted: u64,
     /// Dead letters resent.
     pub resent: u64,
-    /// Dead letters evicted because there were too many.
+    /// Dead letters evicted to make room for newer ones.
     pub dead_letters_evicted: u64,
-    /// Pending notifications cancelled by a silence.
-    pub cancelled: u64,
+    /// Pending notifications canceled by a silence.
+    pub canceled: u64,
     /// Delivery attempts.
     pub attempts: u64,
-    /// Failed attempts that are retried later.
+    /// Failed attempts scheduled for retry.
     pub retries: u64,
     /// Attempts whose result remains unknown.
     pub result_unknown: u64,
     /// Claims and completions rejected because they arrived too late.
     pub stale: u64,
 
-    /// Incidents that have needed a decision.
+    /// Incidents opened for triage.
     pub incidents: u64,
-    /// Incidents that have expired without a decision.
+    /// Incidents that expired without being triaged.
     pub incidents_expired: u64,
 }
 
@@ -128,7 +126,7 @@ impl Counters {
         *counter += 1;
     }
 
-    /// Counts alerts that an agent skipped: as dropped, or as acked by a previous cluster.
+    /// Counts skipped alerts as either dropped or acked by a previous cluster.
     pub(super) fn count_skipped(&mut self, reason: &Text, count: u64) {
         if &**reason == ACKED_UNDER_PREVIOUS_ID {
             return;
@@ -137,8 +135,8 @@ impl Counters {
             self.acked_by_previous_cluster = self.acked_by_previous_cluster.saturating_add(count);
             return;
         }
-        let known = self.dropped.contains_key(reason) || self.dropped.len() < DROP_REASONS_MAX;
-        let reason = if known {
+        let has_slot = self.dropped.contains_key(reason) || self.dropped.len() < DROP_REASONS_MAX;
+        let reason = if has_slot {
             reason.clone()
         } else {
             OTHER_REASONS.into()
@@ -169,7 +167,7 @@ impl Counters {
         ]
     }
 
-    /// Pairs of alert and receiver, by outcome.
+    /// Alert-receiver pairs, by outcome.
     pub fn routed_by_outcome(&self) -> [(&'static str, u64); 5] {
         [
             ("notified", self.routed_notified),
@@ -209,7 +207,7 @@ mod tests {
     }
 
     #[test]
-    fn skipped_alerts_saturate() {
+    fn skip_counters_saturate() {
         let mut counters = Counters::default();
         for reason in ["acked_by_previous_cluster", "over_quota", "corrupt"] {
             counters.count_skipped(&reason.into(), u64::MAX);

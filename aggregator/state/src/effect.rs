@@ -1,4 +1,4 @@
-//! Effects: what the node must do after a command was applied.
+//! Side effects that a member performs after applying a command.
 
 use std::sync::Arc;
 
@@ -9,43 +9,43 @@ use uuid::Uuid;
 
 use super::{StoredAlert, UnixMillis};
 
-/// An action for this node. The state does not depend on whether it is carried out.
+/// An action for this member to perform. The state doesn't depend on whether it is performed.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Effect {
     /// Write an accepted alert to the history.
     Record(Record),
-    /// Write activity to its part of the history. Its outcome has no meaning.
+    /// Write a record to the activity history. The record's `outcome` is unused.
     RecordActivity(Record),
     /// A notification for the receiver was enqueued.
     NotificationPending { receiver: Text },
 }
 
-/// An accepted alert and its outcome, as the history gets them.
+/// An accepted alert and its outcome, as passed to the history.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Record {
     pub id: AlertId,
-    /// Number of the alert among all accepted alerts.
+    /// The alert's serial number among all accepted alerts.
     pub number: u64,
-    /// When the cluster received it.
+    /// When the cluster received the alert.
     pub received_at: UnixMillis,
     pub alert: StoredAlert,
     pub outcome: AlertOutcome,
-    /// Number of alerts of the finding in its deduplication window, including this one.
+    /// Number of alerts in the finding's deduplication window, including this one.
     pub seen: u64,
-    /// The incident of the alert. A silenced alert has none.
+    /// The alert's incident. `None` if the alert was silenced.
     pub incident: Option<AlertId>,
 }
 
-/// Position of an accepted alert in the history, the same on all members.
+/// An accepted alert's position in the history. It is the same on all members.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct ArchiveCursor {
-    /// When the cluster accepted it.
+    /// When the cluster accepted the alert.
     pub received_at: UnixMillis,
-    /// Index of its log entry.
+    /// Index of the log entry that contains the alert.
     pub log_index: u64,
-    /// Index of the alert within this entry.
+    /// Index of the alert within the log entry.
     pub offset: u32,
-    /// Number of the alert among all accepted alerts.
+    /// The alert's serial number among all accepted alerts.
     pub number: u64,
 }
 
@@ -59,23 +59,23 @@ pub enum AlertOutcome {
     Notified { receivers: Arc<[Text]> },
     /// Receivers were already notified about the finding within its deduplication window.
     Duplicate {
-        /// The first alert of the window.
+        /// The first alert in the window.
         #[serde(rename = "duplicate_of", with = "as_text")]
         of: AlertId,
     },
-    /// The rule is above its rate limit, or the sender above its share of the state. A rate-limit
-    /// summary counts the alert.
+    /// The rule exceeded its rate limit, or the sender exceeded its state quota. The alert is
+    /// counted in a rate-limit summary.
     RateLimited,
     /// No route selects a receiver.
     NoRoute,
-    /// A person has acknowledged the incident, and knows the finding.
+    /// A user acknowledged the incident and has already seen the finding.
     Acknowledged {
-        /// The assignee of the incident.
+        /// The incident's assignee.
         by: Text,
     },
     /// An inhibition rule suppressed the alert.
     Inhibited {
-        /// The source alert of the inhibition.
+        /// The inhibition's source alert.
         #[serde(with = "as_text")]
         by: AlertId,
     },
@@ -83,7 +83,7 @@ pub enum AlertOutcome {
     Silenced {
         /// ID of the silence.
         by: Uuid,
-        /// User who created it.
+        /// The user who created the silence.
         author: Text,
     },
     /// All selected routes are muted at this time.
@@ -94,13 +94,13 @@ pub enum AlertOutcome {
 }
 
 impl AlertOutcome {
-    /// Returns the name, as in the API and in metrics.
+    /// Returns the name used in the API and in metrics.
     pub fn name(&self) -> &'static str {
         self.into()
     }
 }
 
-/// Archives contain IDs as text.
+/// Serializes alert IDs as strings, which is how archives store them.
 mod as_text {
     use serde::{Deserialize as _, Deserializer, Serializer, de::Error as _};
     use tiercel_proto::AlertId;
@@ -118,35 +118,36 @@ mod as_text {
     }
 }
 
-/// Receives the accepted alerts, as the history does. After a restart, it receives the alerts since
-/// the last snapshot again.
+/// A consumer of accepted alerts, such as the history. After a restart, the alerts since the last
+/// snapshot are replayed.
 pub trait AlertSink: Send + Sync + 'static {
-    /// Records the alerts of one log entry. Called in log order by the thread that applies entries,
-    /// so it must not block for long.
+    /// Records the alerts from one log entry. Called in log order on the apply thread, so it must
+    /// not block for long.
     fn record(&self, log_index: u64, records: Vec<Record>);
 
-    /// Reports that a snapshot was loaded whose last alert is at this position. The alerts up to
-    /// there will not be recorded.
+    /// Called after loading a snapshot, with the position of its last alert. Alerts up to that
+    /// position won't be recorded.
     fn skip_to(&self, _latest: ArchiveCursor) {}
 
-    /// Like [`Self::record`], for activity. Its records have numbers of their own.
+    /// Like [`Self::record`], for activity. Activity records are numbered separately.
     fn record_activity(&self, _log_index: u64, _records: Vec<Record>) {}
 
     /// Like [`Self::skip_to`], for activity.
     fn skip_activity_to(&self, _latest: ArchiveCursor) {}
 
-    /// Whether the sink has no room, so that the next log entry must wait before it is applied.
+    /// Returns whether the sink is full. The next log entry isn't applied until there is room.
     fn is_full(&self) -> bool {
         false
     }
 
-    /// Makes all recorded alerts durable before a snapshot, because log entries before the snapshot
-    /// are not applied again. Returns false if that has failed, and a snapshot should wait.
+    /// Makes all recorded alerts durable before a snapshot, because the log entries in a snapshot
+    /// are never replayed. Returns `false` on failure, in which case the snapshot should be
+    /// postponed.
     fn flush(&self) -> bool {
         true
     }
 
-    /// Returns the [numbers](Record::number) of the alerts that the sink should have, but lacks.
+    /// Returns the [numbers](Record::number) of the alerts that are missing from the sink.
     fn missing(&self) -> Vec<std::ops::Range<u64>> {
         Vec::new()
     }

@@ -1,4 +1,4 @@
-//! Reasons for which an action of a user is rejected.
+//! Errors for rejected user actions.
 
 use serde::{Deserialize, Serialize};
 
@@ -7,36 +7,39 @@ use serde::{Deserialize, Serialize};
 pub enum UserActionError {
     /// The object does not exist.
     #[error("not found: no object with this name or ID")]
-    Unknown,
+    NotFound,
     /// The silence has already expired.
     #[error("already expired")]
-    Over,
+    Expired,
     /// The end time is not after the start time.
     #[error("the end time must be after the start time and in the future")]
     EndsTooEarly,
     /// The silence has expired, or its matchers would change.
     #[error(
-        "the matchers of a silence and an expired silence cannot be changed; create a new silence"
+        "cannot edit an expired silence or change a silence's matchers; create a new silence \
+         instead"
     )]
-    Unchangeable,
-    /// The limit for objects of this kind is reached.
-    #[error("limit reached; remove or expire some first")]
+    Immutable,
+    /// The limit for this kind of object has been reached.
+    #[error("limit reached; remove or expire some existing entries first")]
     TooMany,
     /// Another object has this name.
     #[error("this name is already in use")]
     Exists,
-    /// The object is not in the expected state, such as a user who was disabled during the login.
-    #[error("the user has changed meanwhile")]
+    /// The object isn't in the expected state. For example, a user was disabled while logging in.
+    #[error("the user was modified by another request")]
     Outdated,
-    /// An incident has findings that the author of a decision has not seen.
-    #[error("the incident has new findings since you read it; read it again before you resolve it")]
+    /// The incident has findings that the decision's author hasn't seen.
+    #[error(
+        "the incident has new findings since you last viewed it; review them before resolving it"
+    )]
     UnseenFindings,
-    /// A password would separate the account from the person at the provider.
-    #[error("the user logs in with single sign-on, and has no password here")]
+    /// Setting a password would decouple the account from the identity provider.
+    #[error("the user logs in with single sign-on and has no local password")]
     UsesOidc,
     #[error("a token cannot have a higher role than its user")]
     ExceedsRole,
-    /// The configuration is an edit of a version that is no longer current.
-    #[error("somebody else has changed the configuration meanwhile; this change was not applied")]
+    /// The edit is based on a stale configuration version.
+    #[error("someone else changed the configuration first; your change was not applied")]
     ConfigChanged,
 }

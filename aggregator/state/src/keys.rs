@@ -1,6 +1,6 @@
-//! Keys that the state computes from alerts. All are hashes of 128 bits, and each kind has its own
-//! type so that they cannot be confused. The keys of an alert itself are in [`tiercel_alert`]:
-//! `OriginKey`, `IncidentGroupKey`, `Fingerprint` and `SpreadKey`.
+//! Keys that the state derives from alerts. All are 128-bit hashes, wrapped in newtypes so that
+//! they can't be mixed up. An alert's own keys (`OriginKey`, `IncidentGroupKey`, `Fingerprint` and
+//! `SpreadKey`) are in [`tiercel_alert`].
 
 use std::fmt;
 
@@ -12,8 +12,8 @@ use sha1::{Digest as _, Sha1};
 #[serde(transparent)]
 pub struct GroupKey(pub u128);
 
-/// Identifies a message at a receiver, with its replies and updates. Pagers get it as the key of
-/// their incident.
+/// Identifies a message sent to a receiver, along with its replies and updates. Paging services use
+/// it as their incident key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct MessageKey(pub u128);
@@ -38,27 +38,28 @@ impl fmt::Display for MessageKey {
 #[serde(transparent)]
 pub struct InhibitionKey(pub u128);
 
-/// Returns the hash of `seed` and the texts in their order.
-pub(crate) fn hash_texts<'a>(seed: u128, texts: impl IntoIterator<Item = &'a str>) -> u128 {
+/// Hashes `seed` followed by each string in order.
+pub(crate) fn hash_strings<'a>(seed: u128, strings: impl IntoIterator<Item = &'a str>) -> u128 {
     let mut hasher = Sha1::new_with_prefix(seed.to_be_bytes());
-    for text in texts {
-        hasher.update((text.len() as u64).to_be_bytes());
-        hasher.update(text);
+    for string in strings {
+        hasher.update((string.len() as u64).to_be_bytes());
+        hasher.update(string);
     }
 
     let digest = hasher.finalize();
-    u128::from_be_bytes(*digest.first_chunk().expect("the hash has 20 bytes"))
+    u128::from_be_bytes(*digest.first_chunk().expect("a SHA-1 digest is 20 bytes"))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    /// Keys are stored, and pagers know them. The expected key is the beginning of the SHA-1 of the
-    /// seed in 16 bytes and of each text after its length in 8 bytes, computed by another program.
+    /// Keys are persisted and shared with paging services. The expected value was computed
+    /// independently, as the truncated SHA-1 of the 16-byte seed followed by each string with an
+    /// 8-byte length prefix.
     #[test]
-    fn keys_are_the_same_in_every_release() {
-        let key = MessageKey(hash_texts(7, ["a", ""]));
+    fn keys_are_stable_across_releases() {
+        let key = MessageKey(hash_strings(7, ["a", ""]));
         assert_eq!(key.to_string(), "06b9ec673c247765f6ea2d404fe68ce8");
     }
 }

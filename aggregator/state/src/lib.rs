@@ -1,29 +1,41 @@
-//! The replicated state machine: it applies committed commands and decides the outcome of each
-//! alert.
+//! The replicated state machine, which applies committed commands and determines each alert's
+//! outcome.
 //!
-//! The code here does no I/O, reads no clock, uses no random numbers and does not depend on the
-//! order of a hash map or on the configuration of this node: a command contains everything that a
-//! decision needs. So replicas that applied the same commands have identical states.
+//! This crate is deterministic. It doesn't perform I/O or depend on clocks, randomness, hash map
+//! order or local configuration. Each command carries all the input it needs, so replicas that
+//! apply the same commands end up in the same state.
 //!
 //! # Main types
 //!
-//! - [`State`] has all tables. [`State::apply`] is the way to change them.
-//! - A [`Command`] is an entry of the Raft log. It yields a [`Reply`] for its proposer, and
-//!   [`Effect`]s for this node: alerts for the history, and notifications to send.
-//! - A [`StoredAlert`] is an alert that the leader has parsed and routed with the [`Router`].
-//!   Each accepted alert gets exactly one [`AlertOutcome`].
-//! - An [`Incident`] has the alerts of one origin, such as a login or a workload, divided into
-//!   findings. It is the only thing that people decide about.
-//! - A *conversation* is what one receiver is told about one subject, and a [`Notification`] is one
-//!   message of it.
+//! - [`State`] holds all the tables, and [`State::apply`] modifies them.
+//! - A [`Command`] is a Raft log entry. It produces a [`Reply`] for the proposer and [`Effect`]s
+//!   for the local member, such as alerts to write to the history and notifications to send.
+//! - A [`StoredAlert`] is an alert that a member has parsed and routed with the [`Router`]. Each
+//!   accepted alert gets exactly one [`AlertOutcome`].
+//! - An [`Incident`] holds the alerts from one origin, such as a login or a workload, grouped into
+//!   findings. Incidents are the unit of triage.
+//! - A *conversation* tracks what one receiver has been sent about one subject. Each message in it
+//!   is a [`Notification`].
 //!
 //! # Where to start reading
 //!
-//! Begin with `command.rs` and `apply/mod.rs`. Then follow an alert through `apply/decide.rs` into
+//! Start with `command.rs` and `apply/mod.rs`. Then follow an alert through `apply/decide.rs` into
 //! its incident (`triage/incident.rs`) and through `apply/notify.rs` into its conversations
-//! (`delivery/conversation.rs`). `apply/send.rs` enqueues its notification, and `apply/delivery.rs`
-//! records the result. Only `apply/` changes several tables together; the other folders define the
-//! tables. Read [`codec`] before you change a stored type.
+//! (`delivery/conversation.rs`). `apply/send.rs` enqueues the notification, and `apply/delivery.rs`
+//! records the result. Only `apply/` makes changes that span tables; the other directories define
+//! the tables. Read [`codec`] before you change a stored type.
+//!
+//! # Other modules
+//!
+//! - `routing` selects an alert's receivers before the alert is proposed.
+//! - `suppress` implements silences, inhibition and rate limits. An index narrows the silences down
+//!   to the few that could match an alert.
+//! - `apply/messages.rs` tracks posted messages so that they can be updated later.
+//! - `apply/activity.rs` assigns journal activity to incidents, and `apply/responses.rs` adds
+//!   response records to incident logs.
+//! - `fleet/rule_bundles` decides which bundle version each node gets.
+//! - `cluster/expiry_clock.rs` prevents a jump in cluster time from deleting data.
+//! - `collections/quotas.rs` implements per-sender quotas.
 
 mod accounts;
 mod alert;
@@ -41,6 +53,7 @@ mod fleet;
 mod format;
 mod keys;
 mod notification;
+mod plural;
 mod policy;
 mod routing;
 mod spools;
@@ -67,7 +80,7 @@ pub use audit::{AuditEntry, Author, AuthorKind, Change};
 pub use cluster::config::{ConfigVersion, ConfigVersions, NewConfig};
 pub use cluster::expiry_clock::TimeJump;
 pub use cluster::membership::{JoiningMember, Membership, MembershipChange, MembershipError};
-pub use command::{Admission, Applied, Batch, BatchReply, Command, Item, Numbering, Reply};
+pub use command::{Admission, ApplyResult, Batch, BatchReply, Command, Item, Numbering, Reply};
 pub use counters::Counters;
 pub use delivery::archives::{ArchiveAlert, ArchiveProgress, ArchivedBatch, Archives};
 pub use delivery::attempt::{AttemptResult, Completion, FailureReason, Owner};
@@ -100,5 +113,5 @@ pub use time::{UnixMillis, rfc3339};
 pub use triage::decision::{
     Classification, Decision, IncidentEvent, IncidentStatus, LogEntry, SeenIncident,
 };
-pub use triage::incident::{Contributor, Incident, IncidentRule, Place};
+pub use triage::incident::{Contributor, Incident, IncidentLocation, IncidentRule};
 pub use user_action::UserAction;

@@ -15,10 +15,10 @@ use super::{
     StoredAlert, UnixMillis, internal_alert,
 };
 
-/// The rule that a [minimal notification](Notification::minimal) shows.
+/// The rule name shown in a [minimal notification](Notification::minimal).
 const REJECTED_RULE: &str = "Tiercel internal: notification rejected";
 
-/// Number of a notification, assigned in the order of creation and never reused.
+/// A notification ID. IDs are assigned sequentially and never reused.
 #[derive(
     Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize,
 )]
@@ -30,8 +30,7 @@ impl fmt::Display for NotificationId {
     }
 }
 
-/// A notification to one receiver. It is identical for all attempts and members, except where a
-/// field says otherwise.
+/// A notification to one receiver. It is identical across attempts and members, except where noted.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Notification {
     /// ID within this cluster.
@@ -39,40 +38,42 @@ pub struct Notification {
     /// Globally unique ID, for receivers that detect duplicates; derived from the cluster ID and
     /// `id`.
     pub key: Uuid,
-    /// The message that the notification posts, continues or updates.
+    /// The message that the notification posts, replies to or updates.
     pub message: MessageKey,
     pub receiver: Text,
     pub created_at: UnixMillis,
-    /// Number of the attempt, from 1. Differs between attempts.
+    /// The 1-based attempt number. Differs between attempts.
     pub attempt: u32,
-    /// An earlier attempt with an unknown result may have been delivered. Differs between attempts.
+    /// Whether an earlier attempt with an unknown result may have been delivered. Differs between
+    /// attempts.
     pub possible_duplicate: bool,
     /// Why the notification is sent.
     pub event: NotificationEvent,
-    /// The earlier message that this notification edits, as the receiver identified it.
+    /// The receiver's ID for the earlier message that this notification edits.
     pub reference: Option<Text>,
-    /// The earlier message that this notification replies to, with further findings or a decision.
+    /// The earlier message that this notification replies to, with additional findings or a
+    /// decision.
     pub thread: Option<Text>,
-    /// Signs links with which people acknowledge or silence the incident.
+    /// Signs the links that acknowledge or silence the incident.
     pub link_key: Option<LinkKey>,
-    /// Set for receivers that get incidents. Differs between attempts.
+    /// The incident thread, for human-facing receivers. Differs between attempts.
     pub incident: Option<IncidentThread>,
-    /// What to do, from the description of the rule. The state does not set it.
+    /// The recommended action from the rule's description. The state leaves this unset.
     pub advice: Option<Text>,
     pub content: Content,
 }
 
-/// The thread about an incident group that a notification belongs to.
+/// The incident group thread that a notification belongs to.
 #[derive(Debug, Clone, PartialEq)]
 pub struct IncidentThread {
     pub incident_group: IncidentGroupKey,
-    /// The incident of the most severe finding in the notification, as it is now.
+    /// The current state of the incident that contains the notification's most severe finding.
     pub incident: Arc<Incident>,
-    /// The number of incidents that the findings in the notification belong to.
+    /// Number of incidents that the notification's findings belong to.
     pub incidents: usize,
     /// Whether the notification is a reply, which adds findings to the thread.
     pub is_reply: bool,
-    /// For a reply: the finding of the first message, if that message has only one.
+    /// For a reply, the finding in the thread's first message, if it has exactly one.
     pub first: Option<Finding>,
 }
 
@@ -82,19 +83,19 @@ pub enum NotificationEvent {
     /// There are new alerts.
     #[default]
     Alert,
-    /// An incident of the message is open again, or the number of its alerts has changed.
+    /// One of the message's incidents was reopened, or its alert count changed.
     Open,
-    /// No incident of the message is open, and this person has acknowledged the last one.
+    /// None of the message's incidents is open, and `by` acknowledged the last one.
     Acknowledged { by: Text, note: Text },
-    /// All incidents of the message are resolved, the last one by this person.
+    /// All of the message's incidents are resolved, and `by` resolved the last one.
     Resolved { by: Text, note: Text },
-    /// No incident of the message is in the queue any more, and one has left it without a decision.
+    /// All of the message's incidents have left the queue, at least one without a decision.
     Expired,
 }
 
 impl NotificationEvent {
-    /// Returns the event that reports the status of an incident.
-    pub(crate) fn of(incident: &Incident) -> Self {
+    /// Returns the event that reports an incident's status.
+    pub(crate) fn for_incident(incident: &Incident) -> Self {
         let (by, note) = match incident.last_status_change().map(|entry| &entry.event) {
             Some(IncidentEvent::Decided { author, note, .. }) => (author.clone(), note.clone()),
             Some(IncidentEvent::Recovered) => {
@@ -128,7 +129,7 @@ impl NotificationEvent {
     }
 }
 
-/// Secret of the cluster that signs links in notifications.
+/// The cluster secret used to sign links in notifications.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LinkKey(pub [u8; 32]);
 
@@ -139,9 +140,9 @@ impl fmt::Debug for LinkKey {
 }
 
 impl Notification {
-    /// Creates a notification about one alert that is not stored: it has no number, and the caller
-    /// sets its key.
-    pub fn about(
+    /// Creates a one-off notification for a single alert. It isn't stored and has no ID, and the
+    /// caller must set its key.
+    pub fn for_alert(
         alert_id: AlertId,
         alert: &StoredAlert,
         receiver: Text,
@@ -177,38 +178,41 @@ impl Notification {
         })
     }
 
-    /// Returns what is sent if a server refuses this notification, as a web firewall does with the
-    /// text of an attack. It has the priority, the agent and the link, but no text that a sender of
-    /// alerts can choose.
+    /// Returns the substitute to send if a server rejects this notification, as a web application
+    /// firewall might when it sees an attack payload. The substitute has the priority, agent name
+    /// and link, but no sender-controlled text.
     #[must_use]
     pub fn minimal(&self) -> Self {
         let example = match &self.content {
             Content::Finding(finding) => Some(finding),
-            Content::Group(group) => group.spreads.iter().find_map(|it| it.example.as_ref()),
+            Content::Group(group) => group
+                .spreads
+                .iter()
+                .find_map(|spread| spread.example.as_ref()),
             Content::RateLimitSummary(_) => None,
         };
         let agent = example
             .filter(|finding| finding.sender.is_agent())
             .map(|finding| finding.sender.name.clone());
 
-        let message = "This receiver has rejected the text of an alert. Read it in the web UI.";
+        let message = "This receiver rejected an alert's content. View the alert in the web UI.";
         let priority = self.content.priority();
         let alert = Alert {
             hostname: agent.unwrap_or_default(),
             ..internal_alert(REJECTED_RULE, priority, message, self.created_at)
         };
 
-        // Sequence 0 stands for an alert that is not in the history.
+        // Sequence 0 marks an alert that isn't in the history.
         let unknown_id = AlertId {
             spool: DIRECT_SPOOL,
             generation: Generation(0),
-            lane: Lane::of(priority),
+            lane: Lane::for_priority(priority),
             sequence: Sequence(0),
         };
         let finding = Finding {
             alert_id: example.map_or(unknown_id, |finding| finding.alert_id),
             incident: example.and_then(|finding| finding.incident),
-            fingerprint: example.map_or(Fingerprint(self.message.0), |it| it.fingerprint),
+            fingerprint: example.map_or(Fingerprint(self.message.0), |finding| finding.fingerprint),
             resource: alert.hostname.clone(),
             received_at: self.created_at,
             last_at: self.created_at,
@@ -219,10 +223,10 @@ impl Notification {
         };
 
         Self {
-            // The minimal form gets another key, so that a receiver that detects duplicates still
-            // accepts the whole notification later.
+            // Use a different key so that a deduplicating receiver still accepts the full
+            // notification later.
             key: Uuid::from_u128(!self.key.as_u128()),
-            // The links to act would contain the rule.
+            // Action links would contain the rule name.
             link_key: None,
             incident: None,
             advice: None,
@@ -231,8 +235,8 @@ impl Notification {
         }
     }
 
-    /// Returns the time of the latest alert in the notification. That can be after its creation,
-    /// because a new watchdog replaces a pending one.
+    /// Returns the time of the notification's latest alert. This can be after `created_at`, because
+    /// a new watchdog replaces a pending one.
     pub fn renewed_at(&self) -> UnixMillis {
         let latest_at = match &self.content {
             Content::Finding(finding) => finding.received_at,
@@ -247,17 +251,17 @@ impl Notification {
 #[derive(Debug, Clone, PartialEq)]
 pub enum Content {
     Finding(Finding),
-    /// Alerts of a rule above its rate limit.
+    /// Alerts that exceeded their rule's rate limit.
     RateLimitSummary(RateLimitSummary),
     /// Related findings.
     Group(FindingGroup),
 }
 
-/// Shown instead of a rule name for groups with findings of different rules.
+/// Shown instead of a rule name when a group's findings come from different rules.
 const SEVERAL_RULES: &str = "several rules";
 
 impl Content {
-    /// The most severe priority.
+    /// Returns the most severe priority.
     pub fn priority(&self) -> Priority {
         match self {
             Self::Finding(finding) => finding.alert.priority,
@@ -266,7 +270,7 @@ impl Content {
         }
     }
 
-    /// Name of the rule.
+    /// Returns the rule name.
     pub fn rule(&self) -> &str {
         match self {
             Self::Finding(finding) => &finding.alert.rule,
@@ -279,7 +283,7 @@ impl Content {
 /// Several findings in one notification.
 #[derive(Debug, Clone, PartialEq)]
 pub struct FindingGroup {
-    /// Labels shared by the findings, from `group_by` of the route.
+    /// Labels shared by the findings, from the route's `group_by`.
     pub labels: Vec<(Text, Text)>,
     /// The most severe priority.
     pub priority: Priority,
@@ -288,9 +292,9 @@ pub struct FindingGroup {
     /// Time of the last alert.
     pub until: UnixMillis,
     pub spreads: Vec<FindingSpread>,
-    /// The incidents of the findings.
+    /// The incidents that the findings belong to.
     pub incidents: Vec<AlertId>,
-    /// Number of further findings, which are not in `spreads`.
+    /// Number of findings omitted from `spreads`.
     pub omitted: u64,
 }
 
@@ -307,7 +311,7 @@ pub struct FindingSpread {
 }
 
 impl FindingGroup {
-    /// The common rule of the findings, if there is one.
+    /// Returns the rule that all findings share, or a placeholder if they differ.
     pub fn rule(&self) -> &str {
         let mut rules = self.spreads.iter().map(|spread| &*spread.rule);
         let first = rules.next().unwrap_or(SEVERAL_RULES);
@@ -318,8 +322,8 @@ impl FindingGroup {
         }
     }
 
-    /// Number of findings.
-    pub fn findings_len(&self) -> u64 {
+    /// Returns the number of findings.
+    pub fn finding_count(&self) -> u64 {
         self.spreads
             .iter()
             .flat_map(|spread| spread.resources.values())
@@ -327,7 +331,7 @@ impl FindingGroup {
             + self.omitted
     }
 
-    /// Returns the resources of all findings, as far as they are known.
+    /// Returns the resources of all findings except the omitted ones.
     pub fn resources(&self) -> BTreeSet<&Text> {
         self.spreads
             .iter()
@@ -340,26 +344,26 @@ impl FindingGroup {
 #[derive(Debug, Clone, PartialEq)]
 pub struct Finding {
     pub alert_id: AlertId,
-    /// The incident; `None` for what the cluster has not stored, such as the watchdog.
+    /// The finding's incident. `None` if the cluster didn't store the alert, as with the watchdog.
     pub incident: Option<AlertId>,
     pub fingerprint: Fingerprint,
-    /// Where it happened.
+    /// Where the alert happened.
     pub resource: Text,
-    /// When the cluster received it.
+    /// When the cluster received the alert.
     pub received_at: UnixMillis,
-    /// When the cluster received the latest alert of the finding. Differs between attempts.
+    /// When the cluster received the finding's latest alert. Differs between attempts.
     pub last_at: UnixMillis,
-    /// Number of duplicates since this alert. In an updated message, the number of all other alerts
-    /// of the finding. Differs between attempts.
+    /// Number of duplicates since this alert. In an updated message, this counts all of the
+    /// finding's other alerts. Differs between attempts.
     pub duplicates: u64,
-    /// Alerts of the finding that were suppressed since the previous notification.
+    /// Number of the finding's alerts suppressed since the previous notification.
     pub suppressed_before: u64,
-    /// Who sent it.
+    /// Who sent the alert.
     pub sender: Sender,
     pub alert: Arc<Alert>,
 }
 
-/// Summary of the alerts of a rule above its rate limit.
+/// A summary of the alerts that exceeded a rule's rate limit.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RateLimitSummary {
     pub rule: Text,
@@ -371,21 +375,21 @@ pub struct RateLimitSummary {
     pub until: UnixMillis,
     /// Number of alerts.
     pub alerts: u64,
-    /// Alerts by sender and host name.
+    /// Alert counts by sender and hostname.
     pub hosts: BTreeMap<(Sender, Text), HostAlerts>,
-    /// Number of alerts beyond the limit for hosts.
-    pub alerts_of_other_hosts: u64,
-    /// IDs of the first alerts, to find them in the history.
+    /// Number of alerts from hosts that didn't fit in `hosts`.
+    pub other_host_alerts: u64,
+    /// IDs of the first few alerts, for looking them up in the history.
     pub samples: Vec<AlertId>,
-    /// The commands and files of the samples.
+    /// The commands and files from the sample alerts.
     pub examples: Vec<String>,
 }
 
-/// Alerts of one host in a summary.
+/// One host's alerts in a summary.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct HostAlerts {
     /// Number of alerts.
     pub alerts: u64,
-    /// Whether there was a notification about the same rule and resource shortly before.
+    /// Whether a notification was recently sent for the same rule and resource.
     pub is_notified: bool,
 }

@@ -1,16 +1,17 @@
-//! The spool IDs that belong to the cluster itself.
+//! Spool IDs reserved for the cluster itself.
 
 use tiercel_proto::SpoolId;
 
-/// Spool ID of alerts without sequence numbers.
+/// The spool ID for alerts without sequence numbers.
 pub const DIRECT_SPOOL: SpoolId = SpoolId([0; 16]);
 
-/// Returns the spool ID of a member, for alerts of senders without a spool. Node IDs start at 1.
-pub fn member_spool(node: u64) -> SpoolId {
-    SpoolId(u128::from(node).to_be_bytes())
+/// Returns the spool ID that a member uses on behalf of senders without a spool. Member IDs start
+/// at 1.
+pub fn member_spool(member: u64) -> SpoolId {
+    SpoolId(u128::from(member).to_be_bytes())
 }
 
-/// Whether the spool ID belongs to the cluster itself. The spool IDs of agents are random.
+/// Returns whether the spool ID is reserved for the cluster. Agent spool IDs are random.
 pub fn is_reserved(spool: SpoolId) -> bool {
     spool.0.starts_with(&[0; 8])
 }

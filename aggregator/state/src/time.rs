@@ -25,12 +25,12 @@ impl UnixMillis {
         Self(self.0.saturating_add(milliseconds))
     }
 
-    /// Milliseconds since `earlier`, or 0 if `earlier` is later.
+    /// Returns the milliseconds since `earlier`, saturating at 0.
     pub fn since_ms(self, earlier: Self) -> u64 {
         self.0.saturating_sub(earlier.0)
     }
 
-    /// Converts the time. A time after the year 9999 becomes the end of that year.
+    /// Converts to a timestamp, saturating at the end of the year 9999.
     pub fn timestamp(self) -> jiff::Timestamp {
         jiff::Timestamp::from_millisecond(i64::try_from(self.0).unwrap_or(i64::MAX))
             .unwrap_or(jiff::Timestamp::MAX)
@@ -55,10 +55,9 @@ impl fmt::Display for UnixMillis {
     }
 }
 
-/// Formats a time as in RFC 3339, in UTC with milliseconds.
-pub fn rfc3339(moment: UnixMillis) -> String {
-    moment
-        .timestamp()
+/// Formats a time as RFC 3339, in UTC with millisecond precision.
+pub fn rfc3339(time: UnixMillis) -> String {
+    time.timestamp()
         .strftime("%Y-%m-%dT%H:%M:%S.%3fZ")
         .to_string()
 }

@@ -1,4 +1,4 @@
-//! Actions of users. Like all changes they reach the state through the log.
+//! User actions. Like all other changes, they reach the state through the log.
 
 use serde::{Deserialize, Serialize};
 use tiercel_alert::Text;
@@ -24,12 +24,12 @@ pub enum UserAction {
         /// Incidents that no longer exist are ignored.
         incidents: Vec<SeenIncident>,
         decision: Decision,
-        /// What the author says about the decision, for the log of each incident.
+        /// The author's note, which is added to each incident's log.
         note: Text,
     },
     /// Resends dead letters.
     Resend {
-        /// IDs of the notifications; those that are no dead letters are ignored.
+        /// Notification IDs. Any that aren't dead letters are ignored.
         ids: Vec<NotificationId>,
     },
     /// Discards one receiver's dead letters. Unknown IDs are ignored.
@@ -38,42 +38,43 @@ pub enum UserAction {
         notifications: Vec<NotificationId>,
         alerts: Vec<AlertId>,
     },
-    /// Sends the pending notifications of a receiver now, not at the time of their next attempt.
+    /// Retries a receiver's pending notifications immediately, skipping the backoff.
     RetryNow {
         receiver: Text,
     },
-    /// Removes an agent from the list. A running agent registers again with its next heartbeat, but
-    /// an expired certificate of the agent is not renewed.
+    /// Removes an agent from the registry. A running agent re-registers with its next heartbeat,
+    /// but can no longer renew an expired certificate.
     RemoveAgent {
         agent: Text,
     },
     /// Makes a configuration the current version, if [`ConfigVersions`](crate::ConfigVersions)
     /// accepts it.
     ApplyConfig(NewConfig),
-    /// Stores the rules of an agent. This is not added to the audit log: an agent could fill it.
+    /// Stores an agent's rules. This isn't audited, because an agent could flood the audit log.
     StoreRules(RuleSet),
     /// Changes a user, a session or a token.
     ChangeAccount(AccountChange),
-    /// Changes a token with which hosts join as agents, or uses it.
+    /// Changes or redeems an agent join token.
     ChangeAgentToken(AgentTokenChange),
-    /// Adds a change to the audit log that was made outside the replicated state, such as a backup.
+    /// Adds an audit log entry for an action outside the replicated state, such as a backup.
     Record(Change),
     ChangeBundles(BundleChange),
     Revoke(NewRevocation),
-    /// Advances the cluster's time to `time`, and confirms that a jump up to it is real. The clock
-    /// that decides when old data is deleted then follows the jump at once.
+    /// Advances cluster time to `time` and confirms that the jump is real, so that the retention
+    /// clock catches up immediately.
     ConfirmTime {
         time: UnixMillis,
     },
-    /// Records that an archive has accepted these alerts when they were sent again.
+    /// Records that an archive accepted these resent alerts.
     ResentToArchive {
         receiver: Text,
         alerts: Vec<AlertId>,
     },
-    /// Like [`Self::Record`], unless the same author has recorded the same change in the last minutes. A
-    /// client that repeats a request after a failover then leaves one entry.
+    /// Like [`Self::Record`], but skipped if the same author recorded the same change in the last
+    /// few minutes. This deduplicates requests that are retried after a failover.
     RecordOnce(Change),
-    /// Suspends or resumes response on all nodes. While it is suspended, nodes make only dry runs.
+    /// Suspends or resumes response actions on all nodes. While they are suspended, nodes perform
+    /// only dry runs.
     SuspendResponse {
         is_suspended: bool,
     },

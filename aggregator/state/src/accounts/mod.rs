@@ -1,4 +1,4 @@
-//! Users with their sessions and tokens. Only hashes of passwords and secrets are stored.
+//! Users, sessions and tokens. Passwords and secrets are stored only as hashes.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -9,31 +9,29 @@ use tiercel_tls::ClientRole;
 
 use super::{Change, UnixMillis, UserActionError};
 
-/// Limit for users. Every member keeps them in memory, with all their sessions.
+/// Every member keeps all users and their sessions in memory.
 const USERS_MAX: usize = 10_000;
-/// Limit for the sessions of a user: one for each browser and command line. Beyond it, the session
-/// that has been unused for longest ends.
+/// Each browser and CLI login uses one session. At the limit, the least recently used session is
+/// evicted.
 const SESSIONS_PER_USER_MAX: usize = 20;
-/// Limit for the tokens of a user.
 const TOKENS_PER_USER_MAX: usize = 50;
-/// Limit for the scope of a token, which grows with each change of the scope of its user. Beyond
-/// it, the token is revoked.
+/// A token's scope grows every time its user's scope changes. The token is revoked if the scope
+/// exceeds this size.
 const TOKEN_SCOPE_BYTES_MAX: usize = 4096;
 
-/// A session ends after this time without requests: the user logs in once a day.
+/// The session idle timeout. In practice, users log in once a day.
 const SESSION_IDLE_MS: u64 = 12 * 3_600_000;
-/// A session ends after this time in any case.
+/// The maximum session lifetime, regardless of activity.
 const SESSION_AGE_MAX_MS: u64 = 7 * 24 * 3_600_000;
 
-/// The use of a session or token is recorded at most this often, because each time needs an entry
-/// in the Raft log.
+/// The minimum interval between updates to a session's or token's last-used time, since each update
+/// costs a Raft log entry.
 const USE_INTERVAL_MS: u64 = 600_000;
 
-/// SHA-256 of a random secret, from which the secret cannot be guessed.
+/// The SHA-256 hash of a secret. Secrets are random, so the hash can't be brute-forced.
 pub type SecretHash = [u8; 32];
 
-/// Hash of a password in PHC format. It is not shown in logs, because weak passwords can be guessed
-/// from it.
+/// A password hash in PHC format. It's redacted from logs because weak passwords could be cracked.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PasswordHash(pub Text);
 
@@ -43,17 +41,17 @@ impl fmt::Debug for PasswordHash {
     }
 }
 
-/// What a user or a token may do.
+/// The permissions of a user or token.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Access {
     pub role: ClientRole,
-    /// Condition that all visible alerts match; empty for all alerts.
+    /// The condition that alerts must match to be visible. Empty means all alerts.
     pub scope: Text,
 }
 
 impl Access {
-    /// Returns the access that both permit: the lower role, and the alerts in both scopes.
-    pub fn and(&self, other: &Self) -> Self {
+    /// Returns the lower of the two roles and the intersection of the scopes.
+    pub fn intersect(&self, other: &Self) -> Self {
         let scope = match (&*self.scope, &*other.scope) {
             (scope, "") | ("", scope) => scope.into(),
             (left, right) => format!("({left}) and ({right})").into(),
@@ -67,12 +65,12 @@ impl Access {
 
 impl fmt::Display for Access {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let all = if self.scope.is_empty() {
+        let scope = if self.scope.is_empty() {
             "all alerts"
         } else {
             &*self.scope
         };
-        write!(formatter, "{}: {all}", self.role)
+        write!(formatter, "{}: {scope}", self.role)
     }
 }
 
@@ -80,27 +78,26 @@ impl fmt::Display for Access {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, strum::IntoStaticStr)]
 #[strum(serialize_all = "snake_case")]
 pub enum LoginMethod {
-    /// The user cannot log in. Only the tokens of the user are valid.
+    /// The user can't log in, but their tokens still work.
     None,
     Password(PasswordHash),
-    /// With a one-time link, to set a password.
+    /// A one-time link for setting a password.
     Link {
         /// Hash of the secret in the link.
         hash: SecretHash,
-        /// Expiration.
+        /// When the link expires.
         expires_at: UnixMillis,
     },
-    /// With the OpenID Connect provider.
+    /// Single sign-on through the OpenID Connect provider.
     Oidc(OidcIdentity),
 }
 
-/// A person at an OpenID Connect provider. Issuer and subject identify the account.
+/// An OpenID Connect identity, uniquely identified by its issuer and subject.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OidcIdentity {
     pub issuer: Text,
     pub subject: Text,
-    /// The name at the latest login. It is only for display, because the person may be able to
-    /// choose it.
+    /// The name as of the last login. For display only, because it may be user-controlled.
     pub name: Text,
 }
 
@@ -108,7 +105,7 @@ impl fmt::Display for OidcIdentity {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(
             formatter,
-            "subject {:?} of {} with name {:?}",
+            "subject {:?} from {} with name {:?}",
             &*self.subject, self.issuer, &*self.name
         )
     }
@@ -124,32 +121,32 @@ impl LoginMethod {
 /// A person or program that uses the API.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct User {
-    /// Permissions.
+    /// The user's role and scope.
     pub access: Access,
     /// How the user logs in.
     pub login: LoginMethod,
-    /// Whether login and tokens are rejected.
+    /// Whether the user's logins and tokens are rejected.
     pub is_disabled: bool,
     /// When the user was added.
     pub created_at: UnixMillis,
-    /// Latest recorded use of a session or token.
+    /// The last recorded use of any session or token.
     pub last_used_at: Option<UnixMillis>,
     /// Tokens by name.
     pub tokens: BTreeMap<Text, ApiToken>,
     sessions: BTreeMap<SecretHash, Session>,
 }
 
-/// A token for programs.
+/// A token for programmatic access.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ApiToken {
     pub hash: SecretHash,
-    /// The requested access, limited by all earlier permissions of the user. The current
-    /// permissions limit it further when the token is used.
+    /// The requested access, intersected with all of the user's past permissions. The user's
+    /// current permissions are applied on each use.
     pub access: Access,
     pub created_at: UnixMillis,
-    /// Expiration.
+    /// When the token expires.
     pub expires_at: UnixMillis,
-    /// Latest recorded use.
+    /// The last recorded use.
     pub last_used_at: Option<UnixMillis>,
 }
 
@@ -160,7 +157,7 @@ struct Session {
 }
 
 impl Session {
-    fn ends_at(&self) -> UnixMillis {
+    fn expires_at(&self) -> UnixMillis {
         self.last_used_at
             .plus_ms(SESSION_IDLE_MS)
             .min(self.created_at.plus_ms(SESSION_AGE_MAX_MS))
@@ -170,12 +167,12 @@ impl Session {
 /// A valid session or token.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Authenticated {
-    /// Name of the token; `None` for a session.
+    /// The token name, or `None` for a session.
     pub token: Option<Text>,
-    /// Permissions.
+    /// The effective permissions.
     pub access: Access,
     /// Whether this use should be recorded with [`AccountChange::Use`].
-    pub is_use_due: bool,
+    pub should_record_use: bool,
 }
 
 impl User {
@@ -199,17 +196,17 @@ impl User {
         }
     }
 
-    /// Whether this is the account of a person at a provider.
-    pub fn is(&self, person: &OidcIdentity) -> bool {
+    /// Returns whether this account belongs to the given OIDC identity.
+    pub fn has_identity(&self, identity: &OidcIdentity) -> bool {
         self.oidc()
-            .is_some_and(|own| own.issuer == person.issuer && own.subject == person.subject)
+            .is_some_and(|own| own.issuer == identity.issuer && own.subject == identity.subject)
     }
 
-    /// Returns the number of sessions that have not ended.
-    pub fn sessions_len(&self, now: UnixMillis) -> usize {
+    /// Returns the number of unexpired sessions.
+    pub fn session_count(&self, now: UnixMillis) -> usize {
         self.sessions
             .values()
-            .filter(|session| now < session.ends_at())
+            .filter(|session| now < session.expires_at())
             .count()
     }
 
@@ -220,12 +217,12 @@ impl User {
         }
 
         if let Some(session) = self.sessions.get(secret)
-            && now < session.ends_at()
+            && now < session.expires_at()
         {
             return Some(Authenticated {
                 token: None,
                 access: self.access.clone(),
-                is_use_due: is_use_due(Some(session.last_used_at), now),
+                should_record_use: should_record_use(Some(session.last_used_at), now),
             });
         }
 
@@ -235,8 +232,8 @@ impl User {
             .find(|(_, token)| token.hash == *secret && now < token.expires_at)?;
         Some(Authenticated {
             token: Some(name.clone()),
-            access: self.access.and(&token.access),
-            is_use_due: is_use_due(token.last_used_at, now),
+            access: self.access.intersect(&token.access),
+            should_record_use: should_record_use(token.last_used_at, now),
         })
     }
 
@@ -244,19 +241,19 @@ impl User {
     fn set_access(&mut self, access: Access) {
         self.sessions.clear();
 
-        // Limit each token to the user's old permissions, so that it cannot gain any. An unchanged
-        // scope need not be copied, because the user's scope applies to the token anyway.
+        // Cap each token at the user's old permissions. If the scope is unchanged, there's no need
+        // to copy it, because the user's scope always applies to the token.
         let scope = if access.scope == self.access.scope {
             "".into()
         } else {
             self.access.scope.clone()
         };
-        let earlier = Access {
+        let previous = Access {
             role: self.access.role,
             scope,
         };
         for token in self.tokens.values_mut() {
-            token.access = earlier.and(&token.access);
+            token.access = previous.intersect(&token.access);
         }
         self.tokens
             .retain(|_, token| token.access.scope.len() <= TOKEN_SCOPE_BYTES_MAX);
@@ -272,8 +269,8 @@ impl User {
         }
     }
 
-    /// Adds an API token, which must not have a higher role than this user. Expired tokens are
-    /// removed first, so that they block neither a name nor room.
+    /// Adds an API token, whose role must not exceed the user's. Expired tokens are removed first
+    /// to free up their names and slots.
     fn add_token(
         &mut self,
         name: Text,
@@ -302,7 +299,8 @@ impl User {
     }
 
     fn add_session(&mut self, secret: SecretHash, now: UnixMillis) {
-        self.sessions.retain(|_, session| now < session.ends_at());
+        self.sessions
+            .retain(|_, session| now < session.expires_at());
         if self.sessions.len() >= SESSIONS_PER_USER_MAX {
             let oldest = self
                 .sessions
@@ -335,7 +333,7 @@ impl User {
     }
 }
 
-fn is_use_due(last_used_at: Option<UnixMillis>, now: UnixMillis) -> bool {
+fn should_record_use(last_used_at: Option<UnixMillis>, now: UnixMillis) -> bool {
     last_used_at.is_none_or(|last| now.since_ms(last) >= USE_INTERVAL_MS)
 }
 
@@ -346,72 +344,70 @@ impl fmt::Display for User {
     }
 }
 
-/// A change of a user, a session or a token.
+/// A change to a user, session or token.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum AccountChange {
-    /// Adds the first user as an admin, or replaces the expired link of that user. Rejected if
-    /// anybody can log in.
+    /// Adds the first user as an admin, or replaces that user's expired link. Rejected if any user
+    /// can already log in.
     AddFirstUser { user: Text, login: LoginMethod },
     AddUser {
         user: Text,
-        /// Permissions.
         access: Access,
         login: LoginMethod,
     },
-    /// Changes what a user may do, and ends the sessions of the user.
+    /// Changes a user's permissions and ends their sessions.
     UpdateUser {
         user: Text,
-        /// Permissions.
         access: Access,
-        /// Whether login and tokens are rejected.
+        /// Whether the user's logins and tokens are rejected.
         is_disabled: bool,
     },
-    /// Removes a user with all sessions and tokens.
+    /// Removes a user along with their sessions and tokens.
     RemoveUser { user: Text },
-    /// Changes how a user logs in, and ends the sessions of the user.
+    /// Changes a user's login method and ends their sessions.
     SetLogin {
         user: Text,
-        /// The password or link that the user has presented, or `None` if an admin resets the
-        /// password. The change is rejected if the user has another login method by now.
-        proved: Option<LoginMethod>,
+        /// The password or link that the user presented, or `None` for an admin reset. The change
+        /// is rejected if the credential has since been replaced.
+        credential: Option<LoginMethod>,
         login: LoginMethod,
     },
     /// Starts a session.
     LogIn {
         user: Text,
-        /// The password or link that the user has presented. The login is rejected if the user has
-        /// another login method by now.
-        proved: LoginMethod,
+        /// The password or link that the user presented. The login is rejected if the credential
+        /// has since been replaced.
+        credential: LoginMethod,
         session: SecretHash,
     },
     /// Ends one or all sessions.
     LogOut {
         user: Text,
-        /// Hash of the secret of the session; `None` for all.
+        /// The hash of the session secret, or `None` for all sessions.
         session: Option<SecretHash>,
     },
-    /// Adds a token. Rejected if its role is above that of the user.
+    /// Adds a token. Rejected if its role exceeds the user's.
     AddToken {
         user: Text,
-        /// Name of the token.
+        /// The token name.
         name: Text,
         token: ApiToken,
     },
     RemoveToken {
         user: Text,
-        /// Name of the token.
+        /// The token name.
         name: Text,
     },
     /// Records the use of a session or token.
     Use { user: Text, secret: SecretHash },
-    /// Starts a session of a user that the OpenID Connect provider has authenticated. Adds and
-    /// updates the user.
+    /// Starts a session for a user authenticated through OpenID Connect, creating or updating the
+    /// user as needed.
     LogInWithOidc {
         user: Text,
-        /// The person. The login is rejected if `user` belongs to another person, or if this person
+        /// The login is rejected if `user` belongs to a different identity, or if this identity
         /// already has another account.
         identity: OidcIdentity,
-        /// Permissions, from the groups of the user.
+        /// The permissions derived from the user's groups.
         access: Access,
         session: SecretHash,
     },
@@ -430,18 +426,15 @@ impl Accounts {
         self.0.get(user)
     }
 
-    /// Applies a change. Returns its entry for the audit log, or `None` for [`AccountChange::Use`].
+    /// Applies a change and returns its audit log entry, or `None` for [`AccountChange::Use`].
     pub(super) fn apply(
         &mut self,
         change: AccountChange,
         now: UnixMillis,
     ) -> Result<Option<Change>, UserActionError> {
-        // The arguments of `Change::new` are the action, its object, and the object before and
-        // after. `proved` is the password or link that the user has presented, which may have been
-        // replaced before this change was committed.
         let change = match change {
             AccountChange::AddFirstUser { user, login } => {
-                if self.0.values().any(|known| known.can_log_in(now)) {
+                if self.0.values().any(|account| account.can_log_in(now)) {
                     return Err(UserActionError::Exists);
                 }
                 let access = Access {
@@ -449,7 +442,7 @@ impl Accounts {
                     scope: Text::default(),
                 };
 
-                // The user may already exist, with a link for the first login that has expired.
+                // The user may already exist with an expired setup link.
                 self.0.remove(&user);
                 self.add(user, User::new(access, login, now))?
             }
@@ -463,44 +456,44 @@ impl Accounts {
                 access,
                 is_disabled,
             } => {
-                let known = self.find(&user)?;
-                let before = known.to_string();
-                known.set_access(access);
-                known.is_disabled = is_disabled;
-                Change::new("update user", user, before, known)
+                let account = self.find(&user)?;
+                let before = account.to_string();
+                account.set_access(access);
+                account.is_disabled = is_disabled;
+                Change::new("update user", user, before, account)
             }
             AccountChange::RemoveUser { user } => {
-                let removed = self.0.remove(&user).ok_or(UserActionError::Unknown)?;
+                let removed = self.0.remove(&user).ok_or(UserActionError::NotFound)?;
                 Change::new("delete user", user, removed, "")
             }
             AccountChange::SetLogin {
                 user,
-                proved,
+                credential,
                 login,
             } => {
-                let known = self.find(&user)?;
-                if known.oidc().is_some() {
+                let account = self.find(&user)?;
+                if account.oidc().is_some() {
                     return Err(UserActionError::UsesOidc);
                 }
-                let is_proof_outdated =
-                    proved.is_some_and(|proved| proved != known.login || known.is_disabled);
-                if is_proof_outdated {
+                let is_stale = credential
+                    .is_some_and(|credential| credential != account.login || account.is_disabled);
+                if is_stale {
                     return Err(UserActionError::Outdated);
                 }
-                let before = std::mem::replace(&mut known.login, login);
-                known.sessions.clear();
-                Change::new("change password", user, before.name(), known.login.name())
+                let before = std::mem::replace(&mut account.login, login);
+                account.sessions.clear();
+                Change::new("change password", user, before.name(), account.login.name())
             }
             AccountChange::LogIn {
                 user,
-                proved,
+                credential,
                 session,
             } => {
-                let known = self.find(&user)?;
-                if proved != known.login || known.is_disabled {
+                let account = self.find(&user)?;
+                if credential != account.login || account.is_disabled {
                     return Err(UserActionError::Outdated);
                 }
-                known.add_session(session, now);
+                account.add_session(session, now);
                 Change::new("log in", user, "", "")
             }
             AccountChange::LogInWithOidc {
@@ -509,19 +502,19 @@ impl Accounts {
                 access,
                 session,
             } => {
-                let known = self.log_in_with_oidc(&user, &identity, access, session, now)?;
+                let account = self.log_in_with_oidc(&user, &identity, access, session, now)?;
                 Change::new(
                     "log in",
                     user,
                     "",
-                    format_args!("{identity}; {}", known.access),
+                    format_args!("{identity}; {}", account.access),
                 )
             }
             AccountChange::LogOut { user, session } => {
-                let known = self.find(&user)?;
+                let account = self.find(&user)?;
                 match session {
-                    Some(session) => drop(known.sessions.remove(&session)),
-                    None => known.sessions.clear(),
+                    Some(session) => drop(account.sessions.remove(&session)),
+                    None => account.sessions.clear(),
                 }
                 Change::new("log out", user, "", "")
             }
@@ -540,7 +533,7 @@ impl Accounts {
                     .find(&user)?
                     .tokens
                     .remove(&name)
-                    .ok_or(UserActionError::Unknown)?;
+                    .ok_or(UserActionError::NotFound)?;
                 Change::new(
                     "revoke token",
                     format_args!("{user}/{name}"),
@@ -556,7 +549,7 @@ impl Accounts {
         Ok(Some(change))
     }
 
-    /// Ends all sessions. A state from a backup does not know which users were disabled since.
+    /// Ends all sessions, since a restored backup may include users who were later disabled.
     pub(super) fn end_sessions(&mut self) {
         self.0.values_mut().for_each(|user| user.sessions.clear());
     }
@@ -573,8 +566,8 @@ impl Accounts {
         Ok(change)
     }
 
-    /// Starts a session for a user of an OIDC provider. The first login adds the user, and every
-    /// login updates the user's permissions and name.
+    /// Starts a session for an OIDC user. The first login creates the user, and every login updates
+    /// their permissions and name.
     fn log_in_with_oidc(
         &mut self,
         user: &Text,
@@ -583,11 +576,12 @@ impl Accounts {
         session: SecretHash,
         now: UnixMillis,
     ) -> Result<&User, UserActionError> {
-        // A person has only one account. Two first logins at once may have chosen different names.
+        // Allow only one account per identity. Two concurrent first logins may have picked
+        // different names.
         let has_other_account = self
             .0
             .iter()
-            .any(|(name, known)| known.is(identity) && name != user);
+            .any(|(name, account)| account.has_identity(identity) && name != user);
         if has_other_account {
             return Err(UserActionError::Outdated);
         }
@@ -597,23 +591,23 @@ impl Accounts {
             self.add(user.clone(), User::new(access.clone(), login.clone(), now))?;
         }
 
-        let known = self.find(user)?;
+        let account = self.find(user)?;
 
-        // The name may belong to another person, whose account the provider must not take over.
-        if !known.is(identity) || known.is_disabled {
+        // Don't let the provider take over someone else's account with the same name.
+        if !account.has_identity(identity) || account.is_disabled {
             return Err(UserActionError::Outdated);
         }
 
-        if known.access != access {
-            known.set_access(access);
+        if account.access != access {
+            account.set_access(access);
         }
-        known.login = login;
-        known.add_session(session, now);
-        Ok(known)
+        account.login = login;
+        account.add_session(session, now);
+        Ok(account)
     }
 
     fn find(&mut self, name: &str) -> Result<&mut User, UserActionError> {
-        self.0.get_mut(name).ok_or(UserActionError::Unknown)
+        self.0.get_mut(name).ok_or(UserActionError::NotFound)
     }
 }
 
@@ -628,8 +622,8 @@ mod tests {
         LoginMethod::Password(PasswordHash(text.into()))
     }
 
-    /// The user `ada` with the session `SECRET`, and with an API token whose hash is `[2; 32]`.
-    /// Both the user and the token have a scope: a search that limits which alerts they may see.
+    /// Creates the user `ada` with the session `SECRET` and an API token whose hash is `[2; 32]`.
+    /// Both the user and the token are scoped.
     fn accounts() -> Accounts {
         let mut accounts = Accounts::default();
         let user = Text::from("ada");
@@ -655,7 +649,7 @@ mod tests {
             },
             AccountChange::LogIn {
                 user: user.clone(),
-                proved: password("first"),
+                credential: password("first"),
                 session: SECRET,
             },
             AccountChange::AddToken {
@@ -675,8 +669,7 @@ mod tests {
         let user = Text::from("ada");
         let access = Access::default();
 
-        // `accounts()` gives the user the session `SECRET` and an API token with this hash. Each of
-        // these changes ends the session, but leaves the token valid.
+        // Each of these changes ends the session but leaves the token valid.
         let token = [2; 32];
         for change in [
             AccountChange::UpdateUser {
@@ -686,7 +679,7 @@ mod tests {
             },
             AccountChange::SetLogin {
                 user: user.clone(),
-                proved: None,
+                credential: None,
                 login: password("second"),
             },
             AccountChange::LogOut {
@@ -711,11 +704,11 @@ mod tests {
             assert_eq!(user.authenticate(&SECRET, NOW), None, "{change:?}");
             assert!(
                 user.authenticate(&token, NOW).is_some(),
-                "tokens stay valid: {change:?}"
+                "the token should still be valid after {change:?}"
             );
         }
 
-        // Disabling the user makes the token invalid too.
+        // Disabling the user also invalidates the token.
         let mut accounts = accounts();
         let disable = AccountChange::UpdateUser {
             user,
@@ -726,9 +719,8 @@ mod tests {
         assert_eq!(accounts.get("ada").unwrap().authenticate(&token, NOW), None);
     }
 
-    /// `accounts()` has the user `ada`, whose session `SECRET` began at `NOW`.
     #[test]
-    fn session_expires_without_use_and_after_a_week() {
+    fn session_expires_when_idle_or_after_a_week() {
         let mut accounts = accounts();
         let is_valid = |accounts: &Accounts, at| {
             accounts
@@ -738,10 +730,10 @@ mod tests {
                 .is_some()
         };
 
-        // An unused session ends after the idle time.
+        // An idle session times out.
         assert!(!is_valid(&accounts, NOW.plus_ms(SESSION_IDLE_MS)));
 
-        // A session that is used regularly lasts until its maximum age.
+        // An active session lasts until its maximum age.
         let mut now = NOW;
         while now.since_ms(NOW) < SESSION_AGE_MAX_MS {
             assert!(is_valid(&accounts, now));
@@ -760,7 +752,7 @@ mod tests {
     }
 
     #[test]
-    fn token_cannot_do_more_than_its_user() {
+    fn token_is_limited_by_user_permissions() {
         let user = accounts().get("ada").unwrap().clone();
         let token = user.authenticate(&[2; 32], NOW).unwrap();
         assert_eq!(token.access.role, ClientRole::Analyst);
@@ -776,13 +768,11 @@ mod tests {
     }
 
     #[test]
-    fn token_never_gains_rights() {
+    fn token_never_gains_permissions() {
         let mut accounts = accounts();
 
-        // Gives the user this role and scope, and returns the rights that the user's token has
-        // then, or `None` if the token was revoked. `accounts()` creates the token with this hash.
         let token = [2; 32];
-        let mut set = |role, scope: &str| {
+        let mut token_access_after = |role, scope: &str| {
             let access = Access {
                 role,
                 scope: scope.into(),
@@ -804,53 +794,51 @@ mod tests {
                 .map(|token| token.access.to_string())
         };
 
-        // The token was created by an analyst with a scope, and has a scope of its own. It keeps
-        // all these limits when the user becomes an admin without a scope.
-        let first = "(k8s.ns.name = shop or k8s.ns.name = pay) and (hostname = web-1)";
+        // The token keeps its original role and both scopes when the user becomes an unscoped
+        // admin.
+        let original_scope = "(k8s.ns.name = shop or k8s.ns.name = pay) and (hostname = web-1)";
         assert_eq!(
-            set(ClientRole::Admin, "").unwrap(),
-            format!("analyst: {first}")
+            token_access_after(ClientRole::Admin, "").unwrap(),
+            format!("analyst: {original_scope}")
         );
 
-        // The token loses rights with its user, and does not get them back.
+        // The token loses permissions when its user does, and never regains them.
         for (role, scope) in [
             (ClientRole::Viewer, "rule = a"),
             (ClientRole::Admin, "rule = a"),
             (ClientRole::Admin, ""),
         ] {
             assert_eq!(
-                set(role, scope).unwrap(),
-                format!("viewer: (rule = a) and ({first})")
+                token_access_after(role, scope).unwrap(),
+                format!("viewer: (rule = a) and ({original_scope})")
             );
         }
 
-        // Each new scope of the user makes the scope of the token longer. After more than 200
-        // changes the scope exceeds its size limit, and the token is revoked.
-        let revoked = (0..300)
-            .position(|number| set(ClientRole::Admin, &format!("rule = {number}")).is_none());
-        assert!(revoked > Some(200), "{revoked:?}");
+        // Each scope change lengthens the token's scope. After 200 or more changes, it exceeds the
+        // size limit and the token is revoked.
+        let revoked_after = (0..300).position(|number| {
+            token_access_after(ClientRole::Admin, &format!("rule = {number}")).is_none()
+        });
+        assert!(revoked_after > Some(200), "{revoked_after:?}");
     }
 
     #[test]
-    fn proof_of_a_changed_password_is_rejected() {
+    fn rejects_login_with_old_password() {
         let mut accounts = accounts();
         let change = AccountChange::SetLogin {
             user: "ada".into(),
-            proved: None,
+            credential: None,
             login: password("second"),
         };
         accounts.apply(change, NOW).unwrap();
         let log_in = AccountChange::LogIn {
             user: "ada".into(),
-            proved: password("first"),
+            credential: password("first"),
             session: SECRET,
         };
         assert_eq!(accounts.apply(log_in, NOW), Err(UserActionError::Outdated));
     }
 
-    /// `log_in(USER, ISSUER, SUBJECT)` logs in to the account USER through single sign-on, and
-    /// returns whether that succeeds. Issuer and subject identify a person. `ada~1` and `ada~2` are
-    /// just other account names.
     #[test]
     fn issuer_and_subject_have_exactly_one_account() {
         let mut accounts = accounts();
@@ -877,23 +865,24 @@ mod tests {
         // The account `ada` already exists and has a password.
         assert!(
             !log_in("ada", "one", "1"),
-            "the provider cannot take over a user"
+            "the provider must not take over an existing account"
         );
 
         // The first login creates an account, which only the same issuer and subject can use.
         assert!(log_in("ada~1", "one", "1") && log_in("ada~1", "one", "1"));
         assert!(!log_in("ada~1", "one", "2") && !log_in("ada~1", "two", "1"));
 
-        // The same issuer and subject get no second account, but another issuer does.
+        // The same identity can't create a second account, but the same subject from another issuer
+        // can.
         assert!(
             !log_in("ada~2", "one", "1"),
-            "two first logins at the same time"
+            "concurrent first logins must not create two accounts"
         );
         assert!(log_in("ada~2", "two", "1"));
     }
 
     #[test]
-    fn first_user_is_added_only_while_nobody_can_log_in() {
+    fn adds_first_user_only_if_no_user_can_log_in() {
         let add = |expires_at| AccountChange::AddFirstUser {
             user: "admin".into(),
             login: LoginMethod::Link {
@@ -912,15 +901,15 @@ mod tests {
     }
 
     #[test]
-    fn number_of_sessions_is_limited() {
+    fn session_count_is_limited() {
         let mut user = accounts().get("ada").unwrap().clone();
         for number in 0..=u8::try_from(SESSIONS_PER_USER_MAX).unwrap() {
             user.add_session([number; 32], NOW.plus_ms(u64::from(number)));
         }
-        assert_eq!(user.sessions_len(NOW), SESSIONS_PER_USER_MAX);
+        assert_eq!(user.session_count(NOW), SESSIONS_PER_USER_MAX);
         assert!(
             user.authenticate(&[0; 32], NOW).is_none(),
-            "the oldest one ended"
+            "the oldest session should be evicted"
         );
     }
 }

@@ -1,25 +1,30 @@
-//! Passes the activity of agents to the history. Activity is no alert: it changes no incident, and is
-//! neither counted as an alert nor routed. The state only numbers it and finds its incident.
+//! Passes agent activity to the history. Unlike an alert, activity isn't routed, doesn't affect
+//! alert counts, and doesn't modify incidents. The state only assigns it a sequence number and
+//! looks up its incident.
 
 use tiercel_proto::{AlertId, Sequence};
 
 use crate::{AlertOutcome, Effect, Item, Record, State, StoredAlert, UnixMillis, direct_id};
 
 impl State {
-    /// Returns the incident that wants this activity: the running one of its origin, if it has a
-    /// warning, and if the sender has added an alert to it.
-    pub fn incident_of_activity(&self, activity: &StoredAlert, now: UnixMillis) -> Option<AlertId> {
-        let incident = self.incidents.running(activity.origin.key, now)?;
-        let is_wanted = incident.needs_decision() && incident.lists(&activity.sender);
-        is_wanted.then_some(incident.id)
+    /// Returns the ongoing incident for the activity's origin, provided that the incident needs
+    /// triage and contains an alert from the same sender.
+    pub fn incident_for_activity(
+        &self,
+        activity: &StoredAlert,
+        now: UnixMillis,
+    ) -> Option<AlertId> {
+        let incident = self.incidents.ongoing(activity.origin.key, now)?;
+        let is_eligible = incident.needs_decision() && incident.has_contributor(&activity.sender);
+        is_eligible.then_some(incident.id)
     }
 
-    /// Emits the record of an activity, unless its incident has ended since it was proposed.
-    pub(super) fn take_activity(&mut self, item: Item, effects: &mut Vec<Effect>) {
+    /// Emits an activity record, unless the incident ended after the activity was proposed.
+    pub(super) fn accept_activity(&mut self, item: Item, effects: &mut Vec<Effect>) {
         let Item::Alert(activity) = item else {
             return;
         };
-        let Some(incident) = self.incident_of_activity(&activity, self.now) else {
+        let Some(incident) = self.incident_for_activity(&activity, self.now) else {
             return;
         };
 

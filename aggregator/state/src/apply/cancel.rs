@@ -1,4 +1,4 @@
-//! Takes findings out of notifications that are not sent yet, after a silence or a resolution.
+//! Removes silenced or resolved findings from unsent notifications.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -6,16 +6,16 @@ use std::sync::Arc;
 use tiercel_alert::Text;
 use tiercel_proto::AlertId;
 
-use crate::delivery::digest::{Digest, DigestEntry, Kind, Removed};
+use crate::delivery::digest::{Digest, DigestEntry, Kind, RemovedFindings};
 use crate::suppress::silences::Silences;
 use crate::triage::incidents::Incidents;
 use crate::{Audience, Effect, NotificationId, State, UnixMillis};
 
 impl State {
-    /// Cancels all waiting and pending findings that are silenced now. Claimed notifications are left
-    /// alone, because they may already be on their way.
+    /// Cancels all waiting and pending findings that are now silenced. Skips claimed notifications,
+    /// which may already be in flight.
     pub(super) fn cancel_silenced(&mut self, effects: &mut Vec<Effect>) {
-        let mut cancelled = Vec::new();
+        let mut canceled = Vec::new();
         for (name, receiver) in self.conversations.receivers_mut() {
             for conversation in receiver.conversations.values_mut() {
                 let Some(waiting) = &mut conversation.waiting else {
@@ -23,13 +23,13 @@ impl State {
                 };
                 let removed = remove_silenced(waiting, &self.silences, &self.incidents, self.now);
                 conversation.waiting.take_if(|waiting| waiting.len() == 0);
-                cancelled.push((name.clone(), removed));
+                canceled.push((name.clone(), removed));
             }
         }
 
-        for (receiver, removed) in cancelled {
-            self.counters.routed_cancelled += removed.len();
-            self.unmark(&receiver, &removed);
+        for (receiver, removed) in canceled {
+            self.counters.routed_canceled += removed.len();
+            self.clear_notification_log(&receiver, &removed);
         }
 
         let ids: Vec<NotificationId> = self.outbox.iter().map(|(id, _)| *id).collect();
@@ -38,45 +38,45 @@ impl State {
         }
     }
 
-    /// Removes silenced findings from a pending notification, and cancels it if none is left.
+    /// Removes silenced findings from a pending notification, and cancels it if none are left.
     pub(super) fn apply_silences(&mut self, id: NotificationId, effects: &mut Vec<Effect>) {
-        let row = self.outbox.get(id);
-        let Some(row) = row.filter(|row| !row.is_claimed() && !row.is_update()) else {
+        let entry = self.outbox.get(id);
+        let Some(entry) = entry.filter(|entry| !entry.is_claimed() && !entry.is_update()) else {
             return;
         };
-        if !self.silences.are_any_active(self.now) {
+        if !self.silences.any_active(self.now) {
             return;
         }
 
-        let (receiver, message) = (row.receiver.clone(), row.message);
-        let mut rest = Digest::clone(&row.digest);
-        let removed = remove_silenced(&mut rest, &self.silences, &self.incidents, self.now);
+        let (receiver, message) = (entry.receiver.clone(), entry.message);
+        let mut remaining = Digest::clone(&entry.digest);
+        let removed = remove_silenced(&mut remaining, &self.silences, &self.incidents, self.now);
 
-        // A notification that may have arrived keeps its content, because receivers detect
-        // duplicates by its ID. It can only be cancelled as a whole.
-        if removed.len() == 0 || (row.result_unknown && rest.len() > 0) {
+        // If the notification may have been delivered, its content can't change, because receivers
+        // deduplicate by ID. It can only be canceled entirely.
+        if removed.len() == 0 || (entry.result_unknown && remaining.len() > 0) {
             return;
         }
-        self.unmark(&receiver, &removed);
+        self.clear_notification_log(&receiver, &removed);
 
-        if rest.len() > 0 {
-            // The message that this notification posts gets the remaining findings too. It may be
-            // less severe now, so that a later finding may need a new message instead of a reply.
-            let rest = Arc::new(rest);
+        if remaining.len() > 0 {
+            // Also update the message that this notification posts. Its priority may have dropped,
+            // in which case a later finding could need a new message instead of a reply.
+            let remaining = Arc::new(remaining);
             let message = self.conversations.message_mut(&receiver, message);
             if let Some(message) = message.filter(|message| message.post == id) {
-                message.digest = Arc::clone(&rest);
+                message.digest = Arc::clone(&remaining);
             }
-            self.outbox.update(id, |row| row.digest = rest);
-        } else if let Some(row) = self.outbox.take(id) {
-            self.counters.cancelled += 1;
-            self.continue_after(&row, effects);
+            self.outbox.update(id, |entry| entry.digest = remaining);
+        } else if let Some(entry) = self.outbox.take(id) {
+            self.counters.canceled += 1;
+            self.unblock_dependents(&entry, effects);
         }
     }
 
-    /// Forgets that the receiver was to be notified about cancelled findings, so that their next
-    /// alerts after the silence are no duplicates.
-    fn unmark(&mut self, receiver: &Text, removed: &Removed) {
+    /// Clears the notification log entries for canceled findings, so that their first alerts after
+    /// the silence aren't treated as duplicates.
+    fn clear_notification_log(&mut self, receiver: &Text, removed: &RemovedFindings) {
         for entry in &removed.named {
             let finding = entry
                 .incident
@@ -91,8 +91,8 @@ impl State {
         }
     }
 
-    /// Cancels the waiting findings of resolved incidents, so that they wake nobody. Programs still
-    /// get these findings.
+    /// Cancels waiting findings from resolved incidents so that they don't page anyone.
+    /// Integrations still receive them.
     pub(super) fn cancel_resolved(&mut self, resolved: &BTreeSet<AlertId>) {
         let conversations = self
             .conversations
@@ -107,12 +107,15 @@ impl State {
 
             let is_resolved =
                 |entry: &DigestEntry| entry.incident.is_some_and(|id| resolved.contains(&id));
-            self.counters.routed_cancelled += waiting.remove(is_resolved, |_| false).len();
+            self.counters.routed_canceled += waiting.remove(is_resolved, |_| false).len();
 
-            // Counted findings can be cancelled only all together.
+            // Findings that the digest counts but doesn't list can't be canceled individually.
             waiting.incidents.retain(|id, _| !resolved.contains(id));
-            if let Some(rest) = conversation.waiting.take_if(|it| it.is_without_incidents()) {
-                self.counters.routed_cancelled += rest.len();
+            if let Some(remaining) = conversation
+                .waiting
+                .take_if(|digest| digest.has_no_incidents())
+            {
+                self.counters.routed_canceled += remaining.len();
             }
         }
     }
@@ -123,20 +126,20 @@ fn remove_silenced(
     silences: &Silences,
     incidents: &Incidents,
     now: UnixMillis,
-) -> Removed {
-    // A finding is represented by one of its alerts. If it has had later ones, possibly on other
-    // hosts, a silence for the host of that alert must not cancel it.
+) -> RemovedFindings {
+    // A single alert represents each finding. If the finding has later alerts that may be from
+    // other hosts, a silence on the first alert's host must not cancel it.
     let has_other_hosts = |entry: &DigestEntry| {
         let incident = entry.incident.and_then(|id| incidents.get(id));
         entry.can_span_hosts
             && incident.is_none_or(|incident| {
                 let finding = incident.finding(entry.fingerprint);
-                incident.places.len() > 1 && finding.is_none_or(|finding| finding.alerts > 1)
+                incident.locations.len() > 1 && finding.is_none_or(|finding| finding.alerts > 1)
             })
     };
 
     digest.remove(
-        |entry| silences.cover_entry(entry, has_other_hosts(entry), now),
-        |kind: &Kind| silences.cover_kind(kind, now),
+        |entry| silences.covers_entry(entry, has_other_hosts(entry), now),
+        |kind: &Kind| silences.covers_kind(kind, now),
     )
 }

@@ -1,4 +1,4 @@
-//! Builds the notification that a receiver gets from what the outbox has stored.
+//! Builds notifications from outbox entries.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -26,35 +26,41 @@ impl State {
     fn build_notification(
         &self,
         id: NotificationId,
-        row: &OutboxEntry,
+        outbox_entry: &OutboxEntry,
     ) -> Result<Notification, DecodeAlertError> {
-        let message = self.conversations.message(&row.receiver, row.message);
-        let known = message.and_then(|message| message.reference.clone());
+        let message = self
+            .conversations
+            .message(&outbox_entry.receiver, outbox_entry.message);
+        let reference = message.and_then(|message| message.reference.clone());
 
-        // `edited` names the message that the notification edits, and `replied_to` the one that it
-        // replies to. A decision does both, so that people notice it.
-        let (event, edited, replied_to) = match &row.purpose {
+        // A triage decision both edits the message and replies to it, so that people notice.
+        let (event, edited, replied_to) = match &outbox_entry.purpose {
             Purpose::Post => (NotificationEvent::Alert, None, None),
-            Purpose::Repeat => (NotificationEvent::Alert, known, None),
-            Purpose::Reply => (NotificationEvent::Alert, None, known),
+            Purpose::Repeat => (NotificationEvent::Alert, reference, None),
+            Purpose::Reply => (NotificationEvent::Alert, None, reference),
             Purpose::Update {
                 event,
                 is_new_status,
             } => {
-                let is_noticed = *is_new_status && *event != NotificationEvent::Open;
-                (event.clone(), known.clone(), known.filter(|_| is_noticed))
+                let needs_reply = *is_new_status && *event != NotificationEvent::Open;
+                (
+                    event.clone(),
+                    reference.clone(),
+                    reference.filter(|_| needs_reply),
+                )
             }
         };
 
-        let mut content = self.content(row)?;
+        let mut content = self.content(outbox_entry)?;
         match (&mut content, message) {
-            // An edited message counts all its alerts, not only those since the last notification.
+            // An edited message shows the total alert count, not the count since the last
+            // notification.
             (Content::Finding(finding), Some(message)) if edited.is_some() => {
-                let alerts = message.alerts_now(&self.incidents);
+                let alerts = message.current_alert_count(&self.incidents);
                 finding.duplicates = alerts.saturating_sub(message.first_number);
             }
-            // A reply must not make the incident of a pager less severe.
-            (Content::Group(group), Some(message)) if row.purpose == Purpose::Reply => {
+            // A reply must not lower the severity in a paging service.
+            (Content::Group(group), Some(message)) if outbox_entry.purpose == Purpose::Reply => {
                 group.priority = group.priority.most_severe(message.digest.priority);
             }
             _ => {}
@@ -63,43 +69,46 @@ impl State {
         Ok(Notification {
             id,
             key: Uuid::new_v5(&self.cluster_id.unwrap_or_default(), &id.0.to_be_bytes()),
-            message: row.message,
-            receiver: row.receiver.clone(),
-            created_at: row.created_at,
-            attempt: row.attempts,
-            possible_duplicate: row.result_unknown,
+            message: outbox_entry.message,
+            receiver: outbox_entry.receiver.clone(),
+            created_at: outbox_entry.created_at,
+            attempt: outbox_entry.attempts,
+            possible_duplicate: outbox_entry.result_unknown,
             event,
             reference: edited,
             thread: replied_to,
             link_key: self.link_key.clone(),
-            incident: self.thread_of(row, message)?,
+            incident: self.incident_thread(outbox_entry, message)?,
             advice: None,
             content,
         })
     }
 
-    /// Describes the thread of a notification about an incident group.
-    fn thread_of(
+    /// Returns the thread details for a notification about an incident group.
+    fn incident_thread(
         &self,
-        row: &OutboxEntry,
+        outbox_entry: &OutboxEntry,
         message: Option<&Message>,
     ) -> Result<Option<IncidentThread>, DecodeAlertError> {
-        let SubjectKey::IncidentGroup(key) = row.subject.key else {
+        let SubjectKey::IncidentGroup(key) = outbox_entry.subject.key else {
             return Ok(None);
         };
 
-        // An incident of notices can be gone before its notification is sent.
-        let most_severe = row.digest.named().min_by_key(|entry| entry.priority);
+        // An incident with only low-priority alerts may be removed before its notification is sent.
+        let most_severe = outbox_entry
+            .digest
+            .named()
+            .min_by_key(|entry| entry.priority);
         let incident = most_severe
             .and_then(|entry| entry.incident)
             .into_iter()
-            .chain(row.digest.incidents.keys().copied())
+            .chain(outbox_entry.digest.incidents.keys().copied())
             .find_map(|id| self.incidents.get(id));
         let Some(incident) = incident else {
             return Ok(None);
         };
 
-        let is_reply = row.purpose == Purpose::Reply;
+        let is_reply = outbox_entry.purpose == Purpose::Reply;
         let first = message
             .filter(|_| is_reply)
             .and_then(|message| message.digest.single())
@@ -108,36 +117,37 @@ impl State {
         Ok(Some(IncidentThread {
             incident_group: key,
             incident: Arc::clone(incident),
-            incidents: row.digest.incidents.len(),
+            incidents: outbox_entry.digest.incidents.len(),
             is_reply,
             first,
         }))
     }
 
-    fn content(&self, row: &OutboxEntry) -> Result<Content, DecodeAlertError> {
-        let digest = &*row.digest;
-        if let SubjectKey::Limit(rule) = &row.subject.key {
+    fn content(&self, outbox_entry: &OutboxEntry) -> Result<Content, DecodeAlertError> {
+        let digest = &*outbox_entry.digest;
+        if let SubjectKey::Limit(rule) = &outbox_entry.subject.key {
             return Ok(Content::RateLimitSummary(summary(rule, digest)?));
         }
 
-        // A group with a single finding is sent like a finding without a group.
+        // A group with a single finding is sent as an ungrouped finding.
         if let Some(entry) = digest.single() {
             return Ok(Content::Finding(self.finding(entry)?));
         }
 
         Ok(Content::Group(FindingGroup {
-            labels: row.subject.labels.clone(),
+            labels: outbox_entry.subject.labels.clone(),
             priority: digest.priority,
             since: digest.since,
             until: digest.until,
             spreads: self.spreads(digest)?,
             incidents: digest.incidents.keys().copied().collect(),
-            omitted: digest.unnamed(),
+            omitted: digest.unnamed_count(),
         }))
     }
 
-    /// Combines the findings that differ only in their resources into one spread each. The most
-    /// severe spreads come first, and among those the ones with an example, in their order.
+    /// Merges findings that differ only by resource into one [`FindingSpread`]. The result is
+    /// sorted by priority. Within a priority, entries with an example come first, in their original
+    /// order.
     fn spreads(&self, digest: &Digest) -> Result<Vec<FindingSpread>, DecodeAlertError> {
         let mut spreads: Vec<FindingSpread> = Vec::new();
         let mut positions: BTreeMap<SpreadKey, usize> = BTreeMap::new();
@@ -168,9 +178,14 @@ impl State {
             .incident
             .and_then(|incident| self.incidents.finding(incident, entry.fingerprint));
 
-        // Once a later alert is on its way to the receiver, that one reports the duplicates.
+        // Once a later alert is queued for the receiver, its notification reports the duplicates
+        // instead.
         let duplicates = finding
-            .filter(|finding| finding.reported.is_some_and(|it| it.number == entry.number))
+            .filter(|finding| {
+                finding
+                    .reported
+                    .is_some_and(|last| last.number == entry.number)
+            })
             .map_or(0, |finding| finding.alerts - entry.number);
 
         Ok(Finding {
@@ -199,7 +214,11 @@ fn summary(rule: &Text, digest: &Digest) -> Result<RateLimitSummary, DecodeAlert
     }
 
     let mut examples = Vec::new();
-    for sample in digest.samples.iter().filter(|it| !it.body.is_empty()) {
+    for sample in digest
+        .samples
+        .iter()
+        .filter(|sample| !sample.body.is_empty())
+    {
         examples.push(decode_alert(&sample.body)?.activity());
     }
 
@@ -210,7 +229,7 @@ fn summary(rule: &Text, digest: &Digest) -> Result<RateLimitSummary, DecodeAlert
         until: digest.until,
         alerts: digest.len(),
         hosts,
-        alerts_of_other_hosts: digest.unknown,
+        other_host_alerts: digest.overflow,
         samples: digest.samples.iter().map(|entry| entry.alert_id).collect(),
         examples,
     })

@@ -1,8 +1,8 @@
-//! Decides the outcome of each accepted alert. The stages run in this order:
+//! Determines the outcome of each accepted alert. The stages run in this order:
 //!
-//! 1. A silenced alert is only stored.
+//! 1. If the alert is silenced, it's stored and processing stops.
 //! 2. The alert joins an incident.
-//! 3. An acknowledgement, an inhibition or a time interval may suppress it.
+//! 3. An acknowledgment, an inhibition or a time interval may suppress it.
 //! 4. `notify.rs` queues it for every receiver that hasn't already been notified about it.
 
 use tiercel_alert::Priority;
@@ -12,9 +12,8 @@ use crate::triage::incidents::TriagedAlert;
 use crate::{AlertOutcome, Effect, IncidentStatus, Policy, Record, State, StoredAlert};
 
 impl State {
-    /// Decides whether a new alert is suppressed, a duplicate or notified, and emits its record for
-    /// the history.
-    pub(super) fn take_alert(
+    /// Determines a new alert's outcome and emits its history record.
+    pub(super) fn accept_alert(
         &mut self,
         id: AlertId,
         alert: StoredAlert,
@@ -41,7 +40,7 @@ impl State {
         if let Some(response) = record.alert.response.as_deref().cloned() {
             self.log_response(&record.alert, response);
         } else if let Some(silence) = self.silences.suppress(&record.alert, self.now) {
-            // A silenced alert is only stored. It neither begins an incident nor changes one.
+            // A silenced alert is stored but doesn't open or update an incident.
             record.outcome = AlertOutcome::Silenced {
                 by: silence.id,
                 author: silence.author.clone(),
@@ -54,7 +53,7 @@ impl State {
         effects.push(Effect::Record(record));
     }
 
-    /// Adds the alert of the record to its incident, notifies its receivers, and completes the record.
+    /// Adds the alert to its incident, notifies its receivers, and fills in the rest of `record`.
     fn triage(&mut self, record: &mut Record, policy: &Policy, effects: &mut Vec<Effect>) {
         let substitute = self.incidents.overflow(&record.alert, self.now);
         let alert = substitute.as_ref().unwrap_or(&record.alert);
@@ -86,7 +85,7 @@ impl State {
         }
     }
 
-    /// Returns the acknowledgement, inhibition or time interval that suppresses the alert.
+    /// Returns the acknowledgment, inhibition or time interval that suppresses the alert, if any.
     fn suppressed_by(&self, triaged: &TriagedAlert<'_>) -> Option<AlertOutcome> {
         let incident = self.incidents.get(triaged.incident)?;
         if incident.status == IncidentStatus::Acknowledged && triaged.is_repeat() {
@@ -94,18 +93,21 @@ impl State {
             return Some(AlertOutcome::Acknowledged { by });
         }
 
-        if let Some(by) = self.inhibition_sources.source_of(triaged.alert, self.now) {
+        if let Some(by) = self
+            .inhibition_sources
+            .inhibited_by(triaged.alert, self.now)
+        {
             return Some(AlertOutcome::Inhibited { by });
         }
         let by = triaged.alert.muted_by.clone()?;
         Some(AlertOutcome::Muted { by })
     }
 
-    /// Flags the incident because no notification names this alert, unless the alert is a repeat or
-    /// needs no decision.
+    /// Flags the incident as having an alert that no notification lists. Ignores repeats and alerts
+    /// that don't need triage.
     pub(super) fn flag_unreported(&mut self, triaged: &TriagedAlert<'_>) {
         if !triaged.is_repeat() && triaged.alert.priority.is_at_least(Priority::Warning) {
-            self.incidents.mark_untold(triaged.incident);
+            self.incidents.mark_unreported(triaged.incident);
         }
     }
 }

@@ -1,5 +1,5 @@
-//! Delivery of notifications: the leader claims them before an attempt and reports the result after
-//! it.
+//! Notification delivery. The leader claims a notification before each attempt and reports the
+//! result afterward.
 
 use std::collections::BTreeMap;
 
@@ -15,12 +15,12 @@ use crate::{
     UserActionError,
 };
 
-/// Limit for [`State::last_errors`], more than any configuration has receivers. If it is reached,
-/// the oldest error is evicted: its receiver was probably removed.
+/// The maximum size of [`State::last_errors`], well above any realistic receiver count. At the
+/// limit, the oldest error is evicted, since its receiver was probably removed.
 const LAST_ERRORS_MAX: usize = 1_000;
 
-/// Error of an attempt whose claim has expired.
-const NO_RESULT: &str = "the leader that sent it failed before it recorded the result";
+/// The error recorded for an attempt whose claim expired.
+const NO_RESULT: &str = "the leader failed before it could record the delivery result";
 
 /// A claimed notification whose result is not known yet.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -29,31 +29,31 @@ pub struct OpenClaim {
     pub attempt: u32,
     /// The leader that claimed the notification.
     pub owner: Owner,
-    /// Time limit for the attempt.
+    /// How long the claim is valid.
     pub valid_ms: u64,
 }
 
-/// Pending notifications of one receiver.
+/// One receiver's pending notifications.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Backlog {
     pub receiver: Text,
-    /// Notifications that wait for their next attempt.
+    /// The number of notifications waiting for their next attempt.
     pub pending: u64,
-    /// Notifications with an attempt in progress.
+    /// The number of notifications in flight.
     pub sending: u64,
     /// Creation time of the oldest notification.
     pub oldest_at: UnixMillis,
-    /// Earliest time of the next attempt; `None` if none is pending.
+    /// When the next attempt is due, or `None` if nothing is pending.
     pub next_attempt_at: Option<UnixMillis>,
 }
 
-/// The last failed attempt of a receiver. Later successes do not remove it.
+/// A receiver's most recent failed attempt. Later successes don't clear it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LastError {
     /// When the attempt failed.
     pub at: UnixMillis,
     pub error: Text,
-    /// When a user last asked for a retry without a pause.
+    /// When a user last requested an immediate retry.
     pub retry_requested_at: Option<UnixMillis>,
 }
 
@@ -62,7 +62,7 @@ pub struct LastError {
 pub struct NotificationInfo {
     pub id: NotificationId,
     pub receiver: Text,
-    /// Subject of the notification.
+    /// A short description of the content.
     pub summary: String,
     pub created_at: UnixMillis,
     /// Number of attempts so far.
@@ -71,9 +71,10 @@ pub struct NotificationInfo {
     pub error: Option<Text>,
     /// Delivery state.
     pub state: NotificationState,
-    /// Why the notification has failed for good, if it has.
+    /// The reason, if the notification failed permanently.
     pub reason: Option<FailureReason>,
-    /// When the notification failed, when its current attempt began, or when the next one is due.
+    /// Depending on `state`, when the notification failed, the current attempt started, or the next
+    /// attempt is due.
     pub at: UnixMillis,
 }
 
@@ -82,7 +83,7 @@ pub struct NotificationInfo {
 #[serde(rename_all = "snake_case")]
 #[strum(serialize_all = "snake_case")]
 pub enum NotificationState {
-    /// The notification waits for its next attempt.
+    /// The notification is waiting for its next attempt.
     Pending,
     /// An attempt is in progress.
     Sending,
@@ -98,12 +99,12 @@ impl NotificationState {
 }
 
 impl NotificationInfo {
-    fn of(id: NotificationId, row: &OutboxEntry, failed: Option<&DeadLetter>) -> Self {
-        let (state, at, error) = match (failed, &row.delivery) {
-            (Some(letter), _) => (
+    fn new(id: NotificationId, entry: &OutboxEntry, failed: Option<&DeadLetter>) -> Self {
+        let (state, at, error) = match (failed, &entry.delivery) {
+            (Some(dead_letter), _) => (
                 NotificationState::Failed,
-                letter.at,
-                Some(letter.error.clone()),
+                dead_letter.at,
+                Some(dead_letter.error.clone()),
             ),
             (None, DeliveryState::Pending { due, error }) => {
                 (NotificationState::Pending, *due, error.clone())
@@ -113,20 +114,20 @@ impl NotificationInfo {
 
         Self {
             id,
-            receiver: row.receiver.clone(),
-            summary: row.summary(),
-            created_at: row.created_at,
-            attempts: row.attempts,
+            receiver: entry.receiver.clone(),
+            summary: entry.summary(),
+            created_at: entry.created_at,
+            attempts: entry.attempts,
             error,
             state,
-            reason: failed.map(|letter| letter.reason),
+            reason: failed.map(|dead_letter| dead_letter.reason),
             at,
         }
     }
 }
 
 impl State {
-    /// Returns notifications that can be claimed for the receiver now, the most severe first.
+    /// Returns the receiver's notifications that are ready to be claimed, most severe first.
     pub fn due(&self, receiver: &Text, now: UnixMillis, count_max: usize) -> Vec<NotificationId> {
         self.outbox.due(receiver, now).take(count_max).collect()
     }
@@ -135,12 +136,12 @@ impl State {
     pub fn open_claims(&self) -> impl Iterator<Item = OpenClaim> {
         self.outbox
             .claimed()
-            .filter_map(|(id, row)| match row.delivery {
+            .filter_map(|(id, entry)| match entry.delivery {
                 DeliveryState::Claimed {
                     owner, valid_ms, ..
                 } => Some(OpenClaim {
                     id,
-                    attempt: row.attempts,
+                    attempt: entry.attempts,
                     owner,
                     valid_ms,
                 }),
@@ -149,11 +150,13 @@ impl State {
     }
 
     /// Returns the attempts for this receiver that `owner` has claimed.
-    pub fn claims_of(&self, owner: Owner, receiver: &Text) -> Vec<(NotificationId, u32)> {
+    pub fn claims_held_by(&self, owner: Owner, receiver: &Text) -> Vec<(NotificationId, u32)> {
         self.outbox
             .claimed()
-            .filter(|(_, row)| row.receiver == *receiver && row.is_claimed_by(row.attempts, owner))
-            .map(|(id, row)| (id, row.attempts))
+            .filter(|(_, entry)| {
+                entry.receiver == *receiver && entry.is_claimed_by(entry.attempts, owner)
+            })
+            .map(|(id, entry)| (id, entry.attempts))
             .collect()
     }
 
@@ -161,24 +164,24 @@ impl State {
     pub fn is_claimed(&self, id: NotificationId, attempt: u32, owner: Owner) -> bool {
         self.outbox
             .get(id)
-            .is_some_and(|row| row.is_claimed_by(attempt, owner))
+            .is_some_and(|entry| entry.is_claimed_by(attempt, owner))
     }
 
-    /// Returns the backlog of each receiver, by name.
+    /// Returns each receiver's backlog, sorted by receiver name.
     pub fn backlogs(&self) -> Vec<Backlog> {
         let mut backlogs: BTreeMap<Text, Backlog> = BTreeMap::new();
-        for (_, row) in self.outbox.iter() {
+        for (_, entry) in self.outbox.iter() {
             let backlog = backlogs
-                .entry(row.receiver.clone())
+                .entry(entry.receiver.clone())
                 .or_insert_with(|| Backlog {
-                    receiver: row.receiver.clone(),
+                    receiver: entry.receiver.clone(),
                     pending: 0,
                     sending: 0,
-                    oldest_at: row.created_at,
+                    oldest_at: entry.created_at,
                     next_attempt_at: None,
                 });
 
-            match &row.delivery {
+            match &entry.delivery {
                 DeliveryState::Pending { due, .. } => {
                     backlog.pending += 1;
                     if backlog.next_attempt_at.is_none_or(|next| *due < next) {
@@ -191,7 +194,7 @@ impl State {
         backlogs.into_values().collect()
     }
 
-    /// The last error of each receiver that has had one.
+    /// The most recent error by receiver.
     pub fn last_errors(&self) -> &BTreeMap<Text, LastError> {
         &self.last_errors
     }
@@ -203,31 +206,30 @@ impl State {
 
     /// Returns the receiver of an undelivered notification.
     pub fn receiver_of(&self, id: NotificationId) -> Option<&Text> {
-        self.outbox.get(id).map(|row| &row.receiver)
+        self.outbox.get(id).map(|entry| &entry.receiver)
     }
 
-    /// Iterates over undelivered notifications in the order of creation, then over dead letters.
+    /// Iterates over undelivered notifications in creation order, followed by dead letters.
     pub fn notifications(&self) -> impl Iterator<Item = NotificationInfo> {
         let pending = self
             .outbox
             .iter()
-            .map(|(id, row)| NotificationInfo::of(*id, row, None));
-        pending.chain(
-            self.dead_letters
-                .iter()
-                .map(|(id, letter)| NotificationInfo::of(id, &letter.row, Some(letter))),
-        )
+            .map(|(id, entry)| NotificationInfo::new(*id, entry, None));
+        pending.chain(self.dead_letters.iter().map(|(id, dead_letter)| {
+            NotificationInfo::new(id, &dead_letter.entry, Some(dead_letter))
+        }))
     }
 
-    /// Iterates over the incidents in pending and failed notifications, each with the receiver.
+    /// Iterates over the incident-receiver pairs in pending and failed notifications.
     pub fn undelivered(&self) -> impl Iterator<Item = (AlertId, &Text)> {
-        self.undelivered_rows().flat_map(|row| {
-            let incidents = row.digest.incidents.keys();
-            incidents.map(|incident| (*incident, &row.receiver))
+        self.undelivered_entries().flat_map(|entry| {
+            let incidents = entry.digest.incidents.keys();
+            incidents.map(|incident| (*incident, &entry.receiver))
         })
     }
 
-    /// Iterates over the findings that have not reached their receiver, including those that wait.
+    /// Iterates over findings that haven't reached their receiver, including any still waiting in a
+    /// conversation.
     pub(super) fn undelivered_digests(&self) -> impl Iterator<Item = (&Digest, &Text)> {
         let waiting = self
             .conversations
@@ -235,14 +237,17 @@ impl State {
             .filter_map(|(receiver, conversation)| {
                 Some((conversation.waiting.as_ref()?, receiver))
             });
-        let rows = self.undelivered_rows();
-        waiting.chain(rows.map(|row| (&*row.digest, &row.receiver)))
+        let entries = self.undelivered_entries();
+        waiting.chain(entries.map(|entry| (&*entry.digest, &entry.receiver)))
     }
 
-    fn undelivered_rows(&self) -> impl Iterator<Item = &OutboxEntry> {
-        let pending = self.outbox.iter().map(|(_, row)| row);
-        let failed = self.dead_letters.iter().map(|(_, letter)| &letter.row);
-        pending.chain(failed).filter(|row| !row.is_update())
+    fn undelivered_entries(&self) -> impl Iterator<Item = &OutboxEntry> {
+        let pending = self.outbox.iter().map(|(_, entry)| entry);
+        let failed = self
+            .dead_letters
+            .iter()
+            .map(|(_, dead_letter)| &dead_letter.entry);
+        pending.chain(failed).filter(|entry| !entry.is_update())
     }
 
     /// Iterates over the receivers of notifications that were dead-lettered after `since`, or by a
@@ -250,14 +255,14 @@ impl State {
     pub fn receivers_with_dead_letters(&self, since: UnixMillis) -> impl Iterator<Item = &Text> {
         self.dead_letters
             .iter()
-            .filter(move |(_, letter)| {
-                letter.at > since || letter.reason == FailureReason::Restored
+            .filter(move |(_, dead_letter)| {
+                dead_letter.at > since || dead_letter.reason == FailureReason::Restored
             })
-            .map(|(_, letter)| &letter.row.receiver)
+            .map(|(_, dead_letter)| &dead_letter.entry.receiver)
     }
 
     /// Number of dead letters, including alerts that archives rejected.
-    pub fn dead_letters_len(&self) -> usize {
+    pub fn dead_letter_count(&self) -> usize {
         self.dead_letters.iter().count() + self.archives.dead_letters().count()
     }
 
@@ -266,9 +271,9 @@ impl State {
         self.outbox.len()
     }
 
-    /// Grants claims for notifications that are still pending. A silence may have started while an
-    /// earlier attempt was in progress: silenced notifications are cancelled here instead. Returns
-    /// each granted notification with the number of its new attempt.
+    /// Claims the notifications that are still pending, and returns their IDs and new attempt
+    /// numbers. Silenced notifications are canceled instead, since a silence may have started
+    /// during an earlier attempt.
     pub(super) fn claim(
         &mut self,
         owner: Owner,
@@ -278,13 +283,13 @@ impl State {
     ) -> Vec<(NotificationId, u32)> {
         let mut granted = Vec::with_capacity(ids.len());
         for id in ids {
-            let exists = self.outbox.get(*id).is_some();
+            let existed = self.outbox.get(*id).is_some();
             self.apply_silences(*id, effects);
 
             match self.outbox.get(*id) {
-                None if exists => continue,
-                Some(row) if !row.is_claimed() && !self.outbox.must_wait(*id) => {
-                    granted.push((*id, row.attempts + 1))
+                None if existed => continue,
+                Some(entry) if !entry.is_claimed() && !self.outbox.is_blocked(*id) => {
+                    granted.push((*id, entry.attempts + 1))
                 }
                 Some(_) | None => {
                     self.counters.stale += 1;
@@ -294,10 +299,10 @@ impl State {
 
             self.post_orphaned_reply(*id);
             let at = self.now;
-            self.outbox.update(*id, |row| {
-                self.delivery_log.begin(*id, row, at);
-                row.attempts += 1;
-                row.delivery = DeliveryState::Claimed {
+            self.outbox.update(*id, |entry| {
+                self.delivery_log.begin(*id, entry, at);
+                entry.attempts += 1;
+                entry.delivery = DeliveryState::Claimed {
                     owner,
                     at,
                     valid_ms,
@@ -309,7 +314,7 @@ impl State {
         granted
     }
 
-    /// Records the results of attempts. Results that arrive too late are only counted.
+    /// Records attempt results. Stale results are counted but otherwise ignored.
     pub(super) fn complete(
         &mut self,
         owner: Owner,
@@ -317,13 +322,13 @@ impl State {
         effects: &mut Vec<Effect>,
     ) {
         for completion in completions {
-            let row = self.outbox.get(completion.id);
-            let Some(row) = row.filter(|row| row.accepts(&completion, owner)) else {
+            let entry = self.outbox.get(completion.id);
+            let Some(entry) = entry.filter(|entry| entry.accepts(&completion, owner)) else {
                 self.counters.stale += 1;
                 continue;
             };
 
-            let receiver = row.receiver.clone();
+            let receiver = entry.receiver.clone();
             let error = match &completion.result {
                 AttemptResult::Delivered { .. } => None,
                 AttemptResult::DeliveredMinimal { error, .. }
@@ -343,7 +348,7 @@ impl State {
         let retry_requested_at = self
             .last_errors
             .get(&receiver)
-            .and_then(|known| known.retry_requested_at);
+            .and_then(|previous| previous.retry_requested_at);
         self.last_errors.insert(
             receiver,
             LastError {
@@ -369,15 +374,15 @@ impl State {
         match result {
             AttemptResult::Delivered { reference } => {
                 self.counters.delivered += 1;
-                if let Some(row) = self.outbox.take(id) {
-                    self.record_delivery(id, &row, reference);
-                    self.continue_after(&row, effects);
+                if let Some(entry) = self.outbox.take(id) {
+                    self.record_delivery(id, &entry, reference);
+                    self.unblock_dependents(&entry, effects);
                 }
             }
             AttemptResult::DeliveredMinimal { reference, error } => {
                 // The message exists, so replies and updates can follow it.
-                if let Some(row) = self.outbox.get(id).cloned() {
-                    self.record_delivery(id, &row, reference);
+                if let Some(entry) = self.outbox.get(id).cloned() {
+                    self.record_delivery(id, &entry, reference);
                 }
                 self.fail(id, FailureReason::Rejected, error, effects);
             }
@@ -389,23 +394,23 @@ impl State {
                 error,
             } => {
                 self.counters.retries += 1;
-                self.outbox.update(id, |row| {
-                    row.result_unknown |= may_have_arrived;
-                    row.was_rejected |= was_rejected;
-                    row.delivery = DeliveryState::Pending {
+                self.outbox.update(id, |entry| {
+                    entry.result_unknown |= may_have_arrived;
+                    entry.was_rejected |= was_rejected;
+                    entry.delivery = DeliveryState::Pending {
                         due,
                         error: Some(error),
                     };
                 });
 
-                if let Some(row) = self.outbox.get(id).filter(|_| was_rejected).cloned() {
-                    self.continue_after(&row, effects);
+                if let Some(entry) = self.outbox.get(id).filter(|_| was_rejected).cloned() {
+                    self.unblock_dependents(&entry, effects);
                 }
             }
         }
     }
 
-    /// Moves a notification to the dead letters.
+    /// Removes a notification from the outbox and dead-letters it.
     fn fail(
         &mut self,
         id: NotificationId,
@@ -413,34 +418,34 @@ impl State {
         error: Text,
         effects: &mut Vec<Effect>,
     ) {
-        let Some(row) = self.outbox.take(id) else {
+        let Some(entry) = self.outbox.take(id) else {
             return;
         };
-        self.continue_after(&row, effects);
-        self.dead_letter(id, row, reason, error);
+        self.unblock_dependents(&entry, effects);
+        self.dead_letter(id, entry, reason, error);
     }
 
-    /// Stores a notification that has left the outbox as a dead letter.
+    /// Dead-letters a notification that was already removed from the outbox.
     pub(super) fn dead_letter(
         &mut self,
         id: NotificationId,
-        mut row: OutboxEntry,
+        mut entry: OutboxEntry,
         reason: FailureReason,
         error: Text,
     ) {
         // Only a rejection proves that the receiver did not accept the notification.
-        row.result_unknown |= reason != FailureReason::Rejected;
+        entry.result_unknown |= reason != FailureReason::Rejected;
         *self.counters.failed.entry(reason).or_default() += 1;
-        let letter = DeadLetter {
-            row,
+        let dead_letter = DeadLetter {
+            entry,
             reason,
             error,
             at: self.now,
         };
-        self.counters.dead_letters_evicted += self.dead_letters.keep(id, letter);
+        self.counters.dead_letters_evicted += self.dead_letters.insert(id, dead_letter);
     }
 
-    /// Fails notifications with an unknown result whose receivers use at-most-once delivery.
+    /// Fails at-most-once notifications whose result is unknown.
     pub(super) fn fail_claims(
         &mut self,
         attempts: &[(NotificationId, u32)],
@@ -450,7 +455,7 @@ impl State {
             if self
                 .outbox
                 .get(*id)
-                .is_some_and(|row| row.is_claimed() && row.attempts == *attempt)
+                .is_some_and(|entry| entry.is_claimed() && entry.attempts == *attempt)
             {
                 self.counters.result_unknown += 1;
                 self.delivery_log.end(*id, Some(NO_RESULT.into()), self.now);
@@ -461,7 +466,7 @@ impl State {
         }
     }
 
-    /// Enqueues dead letters again, with their original IDs.
+    /// Requeues dead letters with their original IDs.
     pub(super) fn resend(
         &mut self,
         ids: &[NotificationId],
@@ -469,56 +474,56 @@ impl State {
     ) -> Result<(), UserActionError> {
         let mut resent = 0;
         for id in ids {
-            let Some(mut row) = self.dead_letters.take(*id) else {
+            let Some(mut entry) = self.dead_letters.take(*id) else {
                 continue;
             };
 
-            // A dead letter can outlast the message that it continues, and then begins a new one.
-            let message = self.conversations.message(&row.receiver, row.message);
-            if message.is_none() && !row.is_update() {
-                row.purpose = Purpose::Post;
+            // A dead letter can outlive its parent message. If so, post it as a new message.
+            let message = self.conversations.message(&entry.receiver, entry.message);
+            if message.is_none() && !entry.is_update() {
+                entry.purpose = Purpose::Post;
             }
 
             effects.push(Effect::NotificationPending {
-                receiver: row.receiver.clone(),
+                receiver: entry.receiver.clone(),
             });
-            self.outbox.put_back(*id, row, self.now);
+            self.outbox.requeue(*id, entry, self.now);
             resent += 1;
         }
 
         self.counters.resent += resent;
         if resent == 0 {
-            Err(UserActionError::Unknown)
+            Err(UserActionError::NotFound)
         } else {
             Ok(())
         }
     }
 
-    /// Makes the pending notifications of a receiver due immediately, and returns their number.
-    /// Fails if there are none.
+    /// Makes a receiver's pending notifications due immediately and returns the count. Fails if
+    /// there are none.
     pub(super) fn retry_now(
         &mut self,
         receiver: &Text,
         effects: &mut Vec<Effect>,
     ) -> Result<usize, UserActionError> {
         let now = self.now;
-        let is_pending = |row: &OutboxEntry| row.receiver == *receiver && !row.is_claimed();
+        let is_pending = |entry: &OutboxEntry| entry.receiver == *receiver && !entry.is_claimed();
         let ids: Vec<_> = self
             .outbox
             .iter()
-            .filter(|(_, row)| is_pending(row))
+            .filter(|(_, entry)| is_pending(entry))
             .map(|(id, _)| *id)
             .collect();
         for id in &ids {
-            self.outbox.update(*id, |row| {
-                if let DeliveryState::Pending { due, .. } = &mut row.delivery {
+            self.outbox.update(*id, |entry| {
+                if let DeliveryState::Pending { due, .. } = &mut entry.delivery {
                     *due = now.min(*due);
                 }
             });
         }
 
         if ids.is_empty() {
-            return Err(UserActionError::Unknown);
+            return Err(UserActionError::NotFound);
         }
         if let Some(last_error) = self.last_errors.get_mut(receiver) {
             last_error.retry_requested_at = Some(now);
@@ -529,7 +534,7 @@ impl State {
         Ok(ids.len())
     }
 
-    /// Takes back claims that have expired. Their notifications are due again, as possible
+    /// Releases expired claims. Their notifications become due again and are marked as possible
     /// duplicates.
     pub(super) fn expire_claims(
         &mut self,
@@ -538,17 +543,17 @@ impl State {
     ) {
         let now = self.now;
         for (id, attempt) in attempts {
-            // If the attempt has ended in the meantime, its expiry is only counted as stale.
+            // The expiration is stale if the attempt has since finished.
             match self.outbox.get(*id) {
-                Some(row) if row.is_claimed() && row.attempts == *attempt => {
+                Some(entry) if entry.is_claimed() && entry.attempts == *attempt => {
                     self.counters.result_unknown += 1;
                     effects.push(Effect::NotificationPending {
-                        receiver: row.receiver.clone(),
+                        receiver: entry.receiver.clone(),
                     });
                     self.delivery_log.end(*id, Some(NO_RESULT.into()), now);
-                    self.outbox.update(*id, |row| {
-                        row.result_unknown = true;
-                        row.delivery = DeliveryState::Pending {
+                    self.outbox.update(*id, |entry| {
+                        entry.result_unknown = true;
+                        entry.delivery = DeliveryState::Pending {
                             due: now,
                             error: None,
                         };
@@ -565,13 +570,13 @@ impl OutboxEntry {
         matches!(self.delivery, DeliveryState::Claimed { owner, .. } if owner == claimant && self.attempts == attempt)
     }
 
-    /// Whether the result of an attempt counts. It does if `owner` holds the claim. A success also
-    /// counts after the claim has expired, as long as no other attempt was claimed: that saves the
-    /// receiver a duplicate.
+    /// Returns whether to accept an attempt's result. Normally, `owner` must hold the claim. To
+    /// avoid a duplicate, a success is also accepted after the claim expires, as long as no new
+    /// attempt has started.
     fn accepts(&self, completion: &Completion, owner: Owner) -> bool {
-        let arrived_after_all = matches!(completion.result, AttemptResult::Delivered { .. })
+        let is_late_success = matches!(completion.result, AttemptResult::Delivered { .. })
             && !self.is_claimed()
             && self.attempts == completion.attempt;
-        self.is_claimed_by(completion.attempt, owner) || arrived_after_all
+        self.is_claimed_by(completion.attempt, owner) || is_late_success
     }
 }

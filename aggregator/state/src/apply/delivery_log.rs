@@ -1,5 +1,5 @@
-//! The latest notifications with their delivery attempts, so that each alert shows who was notified
-//! about it.
+//! A log of recent notifications and their delivery attempts, used to show who was notified about
+//! an alert.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -9,25 +9,25 @@ use tiercel_alert::{Fingerprint, Text};
 use crate::collections::persistent_map::PersistentMap;
 use crate::delivery::conversation::SubjectKey;
 use crate::delivery::outbox::OutboxEntry;
-use crate::policy::summarises;
+use crate::policy::summary_covers;
 use crate::{NotificationId, State, UnixMillis};
 
-/// Limit for notifications, at about 400 bytes each. Beyond it the oldest one is evicted. Enough
-/// for weeks of a normal cluster, in which people read each notification.
+/// The log's capacity, at about 400 bytes per notification. The oldest is evicted first. This
+/// covers weeks in a typical cluster, where people read every notification.
 const NOTIFICATIONS_MAX: usize = 10_000;
 
-/// Limit for the fingerprints that are logged of one notification. The pages of further findings do
-/// not show that notification.
+/// The maximum number of fingerprints logged per notification. The notification won't appear on the
+/// pages of any additional findings.
 const FINDINGS_MAX: usize = 50;
 
-/// Limit for the attempts of one notification; the oldest one is evicted.
+/// The maximum number of attempts logged per notification. The oldest is evicted first.
 const ATTEMPTS_MAX: usize = 8;
 
 /// The number of hours that [`Deliveries`] covers.
 const HOURS: usize = 24;
 const HOUR_MS: u64 = 3_600_000;
 
-/// The latest claimed notifications.
+/// The most recently claimed notifications.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub(super) struct DeliveryLog {
     by_id: PersistentMap<NotificationId, LoggedNotification>,
@@ -44,7 +44,7 @@ pub struct LoggedNotification {
     pub attempts: VecDeque<Attempt>,
     /// When the latest alert in the notification was received.
     until: UnixMillis,
-    subject: Covered,
+    subject: LoggedSubject,
 }
 
 /// An attempt to deliver a notification.
@@ -58,41 +58,40 @@ pub struct Attempt {
 /// Successful deliveries to one receiver in the last 24 hours.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Deliveries {
-    /// Number in each hour, oldest first.
+    /// The count per hour, oldest first.
     pub trend: [u64; HOURS],
-    /// 99th percentile of the time from the creation of a notification to the response of the
-    /// receiver.
+    /// The 99th percentile latency from notification creation to the receiver's response.
     pub latency_p99_ms: u64,
 }
 
-/// What a logged notification reports.
+/// The subject of a logged notification.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) enum Covered {
+pub(crate) enum LoggedSubject {
     Findings(Vec<Fingerprint>),
     /// A rate-limit summary.
     Rule(Text),
 }
 
 impl LoggedNotification {
-    fn of(row: &OutboxEntry) -> Self {
-        let subject = if let SubjectKey::Limit(rule) = &row.subject.key {
-            Covered::Rule(rule.clone())
+    fn from_entry(outbox_entry: &OutboxEntry) -> Self {
+        let subject = if let SubjectKey::Limit(rule) = &outbox_entry.subject.key {
+            LoggedSubject::Rule(rule.clone())
         } else {
-            let named = row.digest.named().take(FINDINGS_MAX);
-            Covered::Findings(named.map(|entry| entry.fingerprint).collect())
+            let named = outbox_entry.digest.named().take(FINDINGS_MAX);
+            LoggedSubject::Findings(named.map(|entry| entry.fingerprint).collect())
         };
 
         Self {
-            receiver: row.receiver.clone(),
-            summary: row.summary().into(),
-            created_at: row.created_at,
+            receiver: outbox_entry.receiver.clone(),
+            summary: outbox_entry.summary().into(),
+            created_at: outbox_entry.created_at,
             attempts: VecDeque::new(),
-            until: row.digest.until,
+            until: outbox_entry.digest.until,
             subject,
         }
     }
 
-    /// Returns when the notification was delivered, if its last attempt has succeeded.
+    /// Returns the delivery time if the last attempt succeeded.
     fn delivered_at(&self) -> Option<UnixMillis> {
         match self.attempts.back()?.result {
             Some((at, None)) => Some(at),
@@ -100,29 +99,34 @@ impl LoggedNotification {
         }
     }
 
-    /// Whether the notification reports the finding, with an alert received at this time or later.
+    /// Returns whether the notification covers the finding and includes an alert received at or
+    /// after `received_at`.
     fn covers(&self, rule: &str, fingerprint: Fingerprint, received_at: UnixMillis) -> bool {
         received_at <= self.until
             && match &self.subject {
-                Covered::Findings(fingerprints) => fingerprints.contains(&fingerprint),
-                Covered::Rule(summarised) => summarises(summarised, rule),
+                LoggedSubject::Findings(fingerprints) => fingerprints.contains(&fingerprint),
+                LoggedSubject::Rule(summary_rule) => summary_covers(summary_rule, rule),
             }
     }
 }
 
 impl DeliveryLog {
-    /// Logs the start of an attempt to deliver a notification. The entry gets the current content
-    /// of the notification, and keeps its earlier attempts. The oldest attempts and notifications
-    /// are evicted at their limits.
-    pub(super) fn begin(&mut self, id: NotificationId, row: &OutboxEntry, now: UnixMillis) {
+    /// Logs the start of a delivery attempt, refreshing the logged content but keeping earlier
+    /// attempts. Evicts the oldest attempts and notifications as needed.
+    pub(super) fn begin(
+        &mut self,
+        id: NotificationId,
+        outbox_entry: &OutboxEntry,
+        now: UnixMillis,
+    ) {
         let attempts = self
             .by_id
             .get_mut(id)
-            .map(|known| std::mem::take(&mut known.attempts))
+            .map(|logged| std::mem::take(&mut logged.attempts))
             .unwrap_or_default();
         let mut notification = LoggedNotification {
             attempts,
-            ..LoggedNotification::of(row)
+            ..LoggedNotification::from_entry(outbox_entry)
         };
 
         if notification.attempts.len() >= ATTEMPTS_MAX {
@@ -182,8 +186,8 @@ impl State {
         by_receiver
     }
 
-    /// Returns, for each receiver, the first notification that reports the finding. Logged
-    /// notifications count only if they have an alert from `received_at` or later.
+    /// Returns each receiver's first notification about the finding that includes an alert received
+    /// at or after `received_at`.
     pub fn notifications_about(
         &self,
         rule: &str,
@@ -197,24 +201,24 @@ impl State {
             .filter(|(_, logged)| logged.covers(rule, fingerprint, received_at))
             .map(|(id, logged)| (*id, logged.clone()));
 
-        // A notification is logged only from its first attempt on.
+        // Notifications aren't logged until their first attempt.
         let is_unsent = |id: NotificationId| self.delivery_log.by_id.get(id).is_none();
         let unsent = self
             .outbox
             .iter()
             .filter(|(id, _)| is_unsent(**id))
-            .map(|(id, row)| (*id, LoggedNotification::of(row)))
+            .map(|(id, outbox_entry)| (*id, LoggedNotification::from_entry(outbox_entry)))
             .filter(|(_, unsent)| unsent.covers(rule, fingerprint, received_at));
 
-        let mut found: Vec<(NotificationId, LoggedNotification)> = Vec::new();
+        let mut first_per_receiver: Vec<(NotificationId, LoggedNotification)> = Vec::new();
         for (id, notification) in logged.chain(unsent) {
-            if !found
+            if !first_per_receiver
                 .iter()
-                .any(|(_, known)| known.receiver == notification.receiver)
+                .any(|(_, other)| other.receiver == notification.receiver)
             {
-                found.push((id, notification));
+                first_per_receiver.push((id, notification));
             }
         }
-        found
+        first_per_receiver
     }
 }

@@ -1,4 +1,4 @@
-//! Predicts the outcome of an alert: a copy of the state accepts it.
+//! Predicts an alert's outcome by applying it to a copy of the state.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -12,57 +12,56 @@ use crate::{
     UnixMillis, direct_id,
 };
 
-/// What would happen to an alert.
+/// An alert's predicted outcome.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Explanation {
     pub outcome: AlertOutcome,
-    /// When each receiver would be notified. Receivers that already know the finding are absent.
+    /// When each receiver would be notified. Omits receivers that were already notified about the
+    /// finding.
     pub notified_at: BTreeMap<Text, UnixMillis>,
     /// Silences that match.
     pub silences: Vec<Uuid>,
-    /// The running incident of the alert's origin, if it is acknowledged.
+    /// The ongoing incident for the alert's origin, if it's acknowledged.
     pub acknowledged: Option<Arc<Incident>>,
     /// The source alert that would inhibit the alert.
     pub inhibited_by: Option<AlertId>,
-    /// If the alert is a duplicate: from when on an alert of the finding triggers a notification
-    /// again.
+    /// For a duplicate, when the finding can next trigger a notification.
     pub duplicate_until: Option<UnixMillis>,
 }
 
 impl State {
-    /// Predicts what would happen to the alert at this time, and collects everything that matches
-    /// it.
+    /// Predicts the outcome if the alert arrived at `now`, and collects everything that matches it.
     pub fn explain(&self, alert: &StoredAlert, policy: &Policy, now: UnixMillis) -> Explanation {
         let mut copy = self.clone();
         let mut effects = Vec::new();
         copy.advance_time(now, &mut effects);
 
-        // Collect what matches before the copy accepts the alert, which changes these tables.
+        // Collect the matches first, because accepting the alert modifies these tables.
         let active = copy
             .silences()
             .filter(|silence| silence.state(now) == SilenceState::Active);
         let silences = active
-            .filter(|silence| silence.matchers.hold(alert))
+            .filter(|silence| silence.matchers.all_match(alert))
             .map(|silence| silence.id)
             .collect();
         let acknowledged = copy
             .incidents
-            .running(alert.origin.key, now)
+            .ongoing(alert.origin.key, now)
             .filter(|incident| incident.status == IncidentStatus::Acknowledged)
             .cloned();
-        let inhibited_by = copy.inhibition_sources.source_of(alert, now);
+        let inhibited_by = copy.inhibition_sources.inhibited_by(alert, now);
         let before = copy.conversations.clone();
 
-        // The real logic decides about the alert, but only in the copy.
+        // Run the real logic against the copy.
         let placeholder_id = direct_id(alert, Sequence(0));
-        copy.take_alert(placeholder_id, alert.clone(), policy, &mut effects);
+        copy.accept_alert(placeholder_id, alert.clone(), policy, &mut effects);
         let record = effects.into_iter().find_map(|effect| match effect {
             Effect::Record(record) => Some(record),
             Effect::RecordActivity(_) | Effect::NotificationPending { .. } => None,
         });
         let record = record.expect("an accepted alert has a record");
 
-        // A receiver is notified now, unless the alert has joined findings that wait.
+        // Receivers are notified immediately unless the alert was batched.
         let mut notified_at = BTreeMap::new();
         if let AlertOutcome::Notified { receivers } = &record.outcome {
             notified_at.extend(receivers.iter().map(|receiver| (receiver.clone(), now)));
@@ -90,7 +89,8 @@ impl State {
         }
     }
 
-    /// Returns from when on an alert like this one is news again for one of its receivers.
+    /// Returns the earliest time at which this alert would no longer be a duplicate for at least
+    /// one receiver.
     fn duplicate_until(
         &self,
         incident: AlertId,

@@ -16,99 +16,111 @@ use crate::{
 };
 
 impl State {
-    /// Records the message that a notification is going to post. Rate-limit summaries and the
-    /// watchdog follow no incident, and need no record.
-    pub(super) fn begin_message(&mut self, id: NotificationId, row: &OutboxEntry) {
-        if row.digest.incidents.is_empty() {
+    /// Starts tracking the message that a notification will post. Skips rate-limit summaries and
+    /// the watchdog, which aren't tied to an incident.
+    pub(super) fn track_message(&mut self, id: NotificationId, outbox_entry: &OutboxEntry) {
+        if outbox_entry.digest.incidents.is_empty() {
             return;
         }
         let mut message = Message::new(
-            Arc::clone(&row.subject),
-            row.owner.clone(),
-            Arc::clone(&row.digest),
+            Arc::clone(&outbox_entry.subject),
+            outbox_entry.owner.clone(),
+            Arc::clone(&outbox_entry.digest),
             id,
             self.now,
         );
 
-        // To a pager, an earlier message with the same key is the same message. What the receiver
-        // knows stays true until the new notification has arrived.
-        let messages = &mut self.conversations.receiver_mut(&row.receiver).messages;
+        // Pagers treat messages with the same key as one message. Carry over the earlier message's
+        // state, which remains accurate until the new notification is delivered.
+        let messages = &mut self
+            .conversations
+            .receiver_mut(&outbox_entry.receiver)
+            .messages;
         if let Some(earlier) = messages
-            .remove(&row.message)
-            .filter(|it| it.reference.is_some())
+            .remove(&outbox_entry.message)
+            .filter(|earlier| earlier.reference.is_some())
         {
             message.reference = earlier.reference;
             message.status = earlier.status;
             message.incidents = earlier.incidents;
             message.rules = earlier.rules;
         }
-        messages.insert(row.message, message);
+        messages.insert(outbox_entry.message, message);
     }
 
-    /// Records what a delivered notification has told its receiver. `reference` is how the receiver
-    /// identifies the message, if it can update it.
+    /// Updates the tracked message after a delivery. `reference` is the receiver's ID for the
+    /// message, if it supports updates.
     pub(super) fn record_delivery(
         &mut self,
         id: NotificationId,
-        row: &OutboxEntry,
+        outbox_entry: &OutboxEntry,
         reference: Option<Text>,
     ) {
-        if let Purpose::Update { event, .. } = &row.purpose {
-            if let Some(message) = self.conversations.message_mut(&row.receiver, row.message) {
+        if let Purpose::Update { event, .. } = &outbox_entry.purpose {
+            if let Some(message) = self
+                .conversations
+                .message_mut(&outbox_entry.receiver, outbox_entry.message)
+            {
                 message.status = event.status();
             }
             return;
         }
 
-        for incident in row.digest.incidents.keys() {
-            self.log_notified(*incident, &row.receiver);
+        for incident in outbox_entry.digest.incidents.keys() {
+            self.log_notified(*incident, &outbox_entry.receiver);
         }
 
-        // The record is gone if the notification was a dead letter.
+        // The message is no longer tracked if the notification was a dead letter.
         if self
             .conversations
-            .message(&row.receiver, row.message)
+            .message(&outbox_entry.receiver, outbox_entry.message)
             .is_none()
         {
-            self.begin_message(id, row);
+            self.track_message(id, outbox_entry);
         }
-        let Some(message) = self.conversations.message_mut(&row.receiver, row.message) else {
+        let Some(message) = self
+            .conversations
+            .message_mut(&outbox_entry.receiver, outbox_entry.message)
+        else {
             return;
         };
 
-        // A silence may have taken findings out of the notification since it was enqueued.
+        // A silence may have removed findings since the notification was enqueued.
         if !message.is_delivered && message.reference.is_none() {
             message.incidents.clear();
         }
-        let room = INCIDENTS_MAX.saturating_sub(message.incidents.len());
+        let capacity = INCIDENTS_MAX.saturating_sub(message.incidents.len());
         message
             .incidents
-            .extend(row.digest.incidents.keys().take(room));
-        for entry in row.digest.named() {
+            .extend(outbox_entry.digest.incidents.keys().take(capacity));
+        for entry in outbox_entry.digest.named() {
             if message.rules.len() < RULES_MAX {
                 message.rules.insert(entry.rule.clone());
             }
         }
 
-        // A delivered notification shows its message as open again. The exception is a reply to a
-        // message with a text, which stays as it is. A pager has no such text, and a reply triggers
-        // it again.
-        let keeps_text =
-            row.purpose == Purpose::Reply && message.has_text() && message.reference == reference;
+        // A delivery resets the message's status to open, except that a reply leaves editable text
+        // unchanged. Pagers have no editable text, so a reply retriggers them.
+        let keeps_text = outbox_entry.purpose == Purpose::Reply
+            && message.is_editable()
+            && message.reference == reference;
         if !keeps_text {
             message.status = IncidentStatus::Open;
         }
-        if row.purpose != Purpose::Reply {
-            message.digest = Arc::clone(&row.digest);
-            message.last_number = row.digest.single().map_or(0, |entry| entry.number);
+        if outbox_entry.purpose != Purpose::Reply {
+            message.digest = Arc::clone(&outbox_entry.digest);
+            message.last_number = outbox_entry.digest.single().map_or(0, |entry| entry.number);
         }
         message.is_delivered = true;
         message.reference = reference;
 
-        if message.has_text() && row.purpose != Purpose::Reply {
-            let recount_at = self.now.plus_ms(message.recount_after_ms());
-            self.conversations
-                .set_timer(recount_at, &row.receiver, Timer::Recount(row.message));
+        if message.is_editable() && outbox_entry.purpose != Purpose::Reply {
+            let recount_at = self.now.plus_ms(message.recount_delay_ms());
+            self.conversations.set_timer(
+                recount_at,
+                &outbox_entry.receiver,
+                Timer::Recount(outbox_entry.message),
+            );
         }
     }
 
@@ -120,13 +132,13 @@ impl State {
         if is_first {
             let receiver = receiver.clone();
             let now = self.now;
-            self.incidents.change(id, |incident| {
+            self.incidents.update(id, |incident| {
                 incident.log(IncidentEvent::Notified { receiver }, now);
             });
         }
     }
 
-    /// Sends the current status to all messages about these incidents.
+    /// Updates the status of all messages about these incidents.
     pub(super) fn update_messages_about(
         &mut self,
         incidents: &BTreeSet<AlertId>,
@@ -135,7 +147,7 @@ impl State {
         self.update_messages(|message| !message.incidents.is_disjoint(incidents), effects);
     }
 
-    /// Sends the current status to the selected messages.
+    /// Updates the status of the selected messages.
     pub(super) fn update_messages(
         &mut self,
         is_selected: impl Fn(&Message) -> bool,
@@ -143,7 +155,10 @@ impl State {
     ) {
         let mut selected = Vec::new();
         for (name, receiver) in self.conversations.receivers() {
-            let messages = receiver.messages.iter().filter(|(_, it)| is_selected(it));
+            let messages = receiver
+                .messages
+                .iter()
+                .filter(|(_, message)| is_selected(message));
             selected.extend(messages.map(|(key, _)| (name.clone(), *key)));
         }
         for (receiver, key) in selected {
@@ -151,11 +166,11 @@ impl State {
         }
     }
 
-    /// Enqueues an update if the message has an outdated status. With `Update::Count`, an outdated
-    /// number of alerts is a reason too.
+    /// Enqueues an update if the message's status is stale. With `Update::Count`, a stale alert
+    /// count also triggers an update.
     ///
-    /// While another notification about the message is pending, nothing is enqueued: the message is
-    /// compared again when that notification has ended.
+    /// Does nothing while another notification for the message is pending. The message is checked
+    /// again when that notification completes.
     pub(super) fn update_message(
         &mut self,
         receiver: &Text,
@@ -165,30 +180,30 @@ impl State {
     ) {
         if self
             .outbox
-            .about(receiver, key)
-            .any(|(_, row)| row.is_awaited())
+            .entries_for(receiver, key)
+            .any(|(_, outbox_entry)| outbox_entry.is_blocking())
         {
             return;
         }
         let Some(message) = self.conversations.message_mut(receiver, key) else {
             return;
         };
-        let update = message.update(&self.incidents);
+        let update = message.needed_update(&self.incidents);
         let Some(update) = update.filter(|update| *update == Update::Status || *update == reason)
         else {
             return;
         };
-        let Some(incident) = message.deciding_incident(&self.incidents) else {
+        let Some(incident) = message.primary_incident(&self.incidents) else {
             return;
         };
 
         message.status = incident.status;
-        message.last_number = message.alerts_now(&self.incidents);
+        message.last_number = message.current_alert_count(&self.incidents);
         let purpose = Purpose::Update {
-            event: NotificationEvent::of(incident),
+            event: NotificationEvent::for_incident(incident),
             is_new_status: update == Update::Status,
         };
-        let row = OutboxEntry::new(
+        let outbox_entry = OutboxEntry::new(
             receiver,
             Arc::clone(&message.subject),
             message.owner.clone(),
@@ -196,6 +211,6 @@ impl State {
             Arc::clone(&message.digest),
             self.now,
         );
-        self.enqueue(row, effects);
+        self.enqueue(outbox_entry, effects);
     }
 }

@@ -1,5 +1,5 @@
-//! The replicated state: accepted alerts, incidents, pending notifications, and everything that
-//! decides about them.
+//! The replicated state (accepted alerts, incidents and pending notifications) and the logic that
+//! updates it.
 
 mod activity;
 mod cancel;
@@ -48,7 +48,7 @@ use crate::suppress::rate_limits::RateLimits;
 use crate::suppress::silences::Silences;
 use crate::triage::incidents::Incidents;
 use crate::{
-    Admission, AgentChange, AgentToken, AgentUpdates, Applied, Archives, AuthorKind, Batch,
+    Admission, AgentChange, AgentToken, AgentUpdates, ApplyResult, Archives, AuthorKind, Batch,
     BatchReply, Command, ConfigVersions, Counters, DIRECT_SPOOL, Effect, Incident, IncidentStatus,
     Item, LinkKey, Numbering, Policy, Reply, Revocations, RuleSets, SecretHash, Sender, Silence,
     StoredAlert, UnixMillis, User,
@@ -57,36 +57,36 @@ use crate::{
 /// How often inactive entries are removed.
 const EXPIRE_INTERVAL_MS: u64 = 3_600_000;
 
-/// The whole replicated state. All its collections are ordered, all its numbers are integers, and
-/// it follows from the commands alone.
+/// The entire replicated state. To stay deterministic, it uses only ordered collections and
+/// integers, and depends only on the applied commands.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub struct State {
     pub(super) cluster_id: Option<Uuid>,
     pub(super) link_key: Option<LinkKey>,
-    /// The latest time of any command. It goes back only in a restore or a recovery.
+    /// The latest command timestamp. Monotonic except during a restore or recovery.
     pub(super) now: UnixMillis,
     pub(crate) expiry_clock: ExpiryClock,
     /// When inactive entries were last removed.
     expired_at: UnixMillis,
     pub(super) counters: Counters,
 
-    // Which alerts are stored.
+    // Alert storage.
     pub(super) producers: Producers,
-    /// The last number assigned to an alert without a sequence.
+    /// The last sequence number assigned to an alert that arrived without one.
     pub(super) direct_through: u64,
     pub(super) archives: Archives,
 
-    // What people see and decide.
+    // Triage.
     pub(crate) incidents: Incidents,
 
-    // Reasons not to notify.
+    // Suppression.
     pub(crate) silences: Silences,
     pub(super) inhibition_sources: InhibitionSources,
     pub(super) rate_limits: RateLimits,
 
-    // What receivers are told.
+    // Delivery.
     pub(super) conversations: Conversations,
-    /// How often a silence has cancelled findings that a notification only counted.
+    /// How many times a silence has canceled findings that a notification counted but didn't list.
     cancellations: u32,
     pub(super) outbox: Outbox,
     pub(super) dead_letters: DeadLetters,
@@ -110,7 +110,7 @@ pub struct State {
 
 impl State {
     /// Applies a committed command.
-    pub fn apply(&mut self, command: Command) -> Applied {
+    pub fn apply(&mut self, command: Command) -> ApplyResult {
         let mut effects = Vec::new();
         let reply = match command {
             Command::InitCluster {
@@ -181,7 +181,7 @@ impl State {
                 Reply::Done
             }
         };
-        Applied { reply, effects }
+        ApplyResult { reply, effects }
     }
 
     /// The cluster ID, once the first leader has set it.
@@ -199,29 +199,30 @@ impl State {
         self.membership.format()
     }
 
-    /// The latest time of any command.
+    /// The latest command timestamp.
     pub fn now(&self) -> UnixMillis {
         self.now
     }
 
-    /// Returns the jump of the time that deletion does not follow yet. `now` is the cluster's time.
+    /// Returns the unconfirmed clock jump, if any, as of cluster time `now`. Retention ignores
+    /// unconfirmed jumps.
     pub fn time_jump(&self, now: UnixMillis) -> Option<TimeJump> {
         self.expiry_clock.jump(self.now, now)
     }
 
-    /// Returns the time by which the age of things is judged before they are deleted or given up.
-    /// It is the cluster's time `now`, without its recent jumps.
+    /// Returns the time to use for retention and expiration: cluster time `now` minus any
+    /// unconfirmed jumps.
     pub fn expiry_time(&self, now: UnixMillis) -> UnixMillis {
         let jump_ms = self.time_jump(now).map_or(0, |jump| jump.length_ms);
         UnixMillis(now.0.saturating_sub(jump_ms))
     }
 
-    /// Returns whether all nodes are to treat their responses as dry runs.
+    /// Returns whether all nodes must treat response actions as dry runs.
     pub fn is_response_suspended(&self) -> bool {
         self.is_response_suspended
     }
 
-    /// Returns the changes that people and programs made, the latest first.
+    /// Returns the audit log entries, newest first.
     pub fn audit_log(&self) -> impl Iterator<Item = &AuditEntry> {
         self.audit_log.iter()
     }
@@ -234,7 +235,7 @@ impl State {
         });
     }
 
-    /// The members of the cluster, and the join tokens.
+    /// The cluster members and join tokens.
     pub fn membership(&self) -> &Membership {
         &self.membership
     }
@@ -249,8 +250,8 @@ impl State {
         &self.counters
     }
 
-    /// Returns when the leader must commit a tick at the latest, so that waiting findings and updated
-    /// alert counts are sent in time.
+    /// Returns the deadline for the leader's next tick, which sends waiting findings and updated
+    /// alert counts.
     pub fn next_due(&self) -> UnixMillis {
         let expire_at = self.expired_at.plus_ms(EXPIRE_INTERVAL_MS);
         let timer = self.conversations.next_due();
@@ -258,7 +259,7 @@ impl State {
     }
 
     /// Number of known spools.
-    pub fn spools_len(&self) -> usize {
+    pub fn spool_count(&self) -> usize {
         self.producers.len()
     }
 
@@ -267,14 +268,14 @@ impl State {
         self.silences.iter()
     }
 
-    /// The [listed](Incident::is_listed) incidents, in no useful order. Clones are cheap.
+    /// The [listed](Incident::is_listed) incidents, in no particular order. They're cheap to clone.
     pub fn incidents(&self) -> impl Iterator<Item = &Arc<Incident>> {
         self.incidents
             .iter()
             .filter(|incident| incident.is_listed())
     }
 
-    /// Returns the incident with this ID, also if it is not listed.
+    /// Returns the incident with this ID, even if it isn't listed.
     pub fn incident(&self, id: AlertId) -> Option<&Arc<Incident>> {
         self.incidents.get(id)
     }
@@ -290,24 +291,24 @@ impl State {
         counts
     }
 
-    /// Returns the senders that had used up their share of the incidents within the last hour.
+    /// Returns the senders that exceeded their incident quota in the last hour.
     pub fn overflowing_senders(&self, now: UnixMillis) -> impl Iterator<Item = &Sender> {
         self.incidents.overflowing(now)
     }
 
-    /// Returns when an incident last expired without a decision.
+    /// Returns when an incident last expired without being triaged.
     pub fn last_expiry_at(&self) -> Option<UnixMillis> {
         self.incidents.expired_at()
     }
 
-    /// Number of the last change of a listed incident. A mere repetition of a finding does not
-    /// count as a change.
+    /// The sequence number of the latest change to a listed incident. A repeat of an existing
+    /// finding doesn't count as a change.
     pub fn last_incident_change(&self) -> u64 {
         self.incidents.last_change()
     }
 
-    /// Returns the incidents that changed after the change with this number, the latest first.
-    /// Returns `None` if there were more changes than the state keeps.
+    /// Returns the incidents that changed after `change`, newest first, or `None` if the change log
+    /// doesn't go back that far.
     pub fn incidents_changed_after(&self, change: u64) -> Option<impl Iterator<Item = AlertId>> {
         self.incidents.changed_after(change)
     }
@@ -321,21 +322,21 @@ impl State {
         self.accounts.get(name)
     }
 
-    /// Tokens with which hosts join as agents, by ID. Some may have expired.
+    /// Agent join tokens by ID. May include expired tokens.
     pub fn agent_tokens(&self) -> impl Iterator<Item = (&Text, &AgentToken)> {
         self.agent_tokens.iter()
     }
 
     /// Returns whether an agent token is active, or was preloaded and then revoked or replaced.
-    pub fn knows_agent_token(&self, hash: &SecretHash) -> bool {
-        self.agent_tokens.knows(hash)
+    pub fn is_known_agent_token(&self, hash: &SecretHash) -> bool {
+        self.agent_tokens.contains(hash)
     }
 
     pub fn revocations(&self) -> &Revocations {
         &self.revocations
     }
 
-    /// Number of pairs of alert and receiver that wait in a conversation, also in a summary.
+    /// The number of alert-receiver pairs waiting in conversations, including summaries.
     pub fn waiting_len(&self) -> u64 {
         self.conversations
             .iter()
@@ -344,12 +345,12 @@ impl State {
             .sum()
     }
 
-    /// The listed agents.
+    /// The known agents.
     pub fn agents(&self) -> &Agents {
         &self.agents
     }
 
-    /// The progress of the archives.
+    /// Each archive's progress.
     pub fn archives(&self) -> &Archives {
         &self.archives
     }
@@ -364,7 +365,7 @@ impl State {
         &self.rule_bundles
     }
 
-    /// The rules of the agents.
+    /// The rule sets that agents have reported.
     pub fn rule_sets(&self) -> &RuleSets {
         &self.rule_sets
     }
@@ -372,10 +373,10 @@ impl State {
     /// Returns the sum of the differences between counters that must be equal. It is 0 unless there
     /// is a bug.
     pub fn imbalance(&self) -> u64 {
-        let sums = self.counters();
+        let counters = self.counters();
         let pending = self.outbox_len() as u64;
-        let suppressed: u64 = sums.suppressed().iter().map(|(_, count)| count).sum();
-        let routed: u64 = sums
+        let suppressed: u64 = counters.suppressed().iter().map(|(_, count)| count).sum();
+        let routed: u64 = counters
             .routed_by_outcome()
             .iter()
             .map(|(_, count)| count)
@@ -383,21 +384,21 @@ impl State {
 
         [
             // Every accepted alert has one outcome.
-            (sums.accepted, sums.notified + suppressed),
-            // Every pair of alert and receiver is accounted for.
-            (sums.routed, routed),
-            // Every pair that had to wait was sent, was cancelled, or still waits.
+            (counters.accepted, counters.notified + suppressed),
+            // Every alert-receiver pair is accounted for.
+            (counters.routed, routed),
+            // Every deferred pair was sent, was canceled or is still waiting.
             (
-                sums.routed_grouped + sums.routed_rate_limited + sums.routed_overflowed,
-                sums.routed_sent_later + sums.routed_cancelled + self.waiting_len(),
+                counters.routed_grouped + counters.routed_rate_limited + counters.routed_overflowed,
+                counters.routed_sent_later + counters.routed_canceled + self.waiting_len(),
             ),
             // Every notification is pending or has a final state.
             (
-                sums.notifications + sums.resent,
-                sums.delivered + sums.failed_total() + sums.cancelled + pending,
+                counters.notifications + counters.resent,
+                counters.delivered + counters.failed_total() + counters.canceled + pending,
             ),
-            // Every silenced alert is counted by its silence.
-            (sums.silenced, self.silences.alerts()),
+            // Every silenced alert is counted by the silence that matched it.
+            (counters.silenced, self.silences.alerts()),
         ]
         .into_iter()
         .map(|(left, right)| left.abs_diff(right))
@@ -409,13 +410,13 @@ impl State {
         let before = self.now;
         self.now = self.now.max(at);
         self.expiry_clock.advance(before, self.now);
-        if self.silences.any_began(before, self.now) {
+        if self.silences.any_started(before, self.now) {
             self.cancel_silenced(effects);
         }
 
         self.inhibition_sources.expire(self.now);
         self.rate_limits.expire(self.now);
-        self.fire_timers(effects);
+        self.fire_due_timers(effects);
 
         let is_urgent = false;
         self.sweep_conversations(is_urgent);
@@ -424,13 +425,12 @@ impl State {
         }
     }
 
-    /// Removes the entries that have been inactive for long. This scans whole tables, so it is
-    /// rare.
+    /// Removes long-inactive entries. Runs infrequently because it scans entire tables.
     fn expire_inactive(&mut self, effects: &mut Vec<Effect>) {
         self.expired_at = self.now;
 
         let time = self.expiry_time(self.now);
-        self.silences.expire(time);
+        self.silences.prune_expired(time);
         self.sweep_incidents(time, effects);
         self.agents.expire(time);
         self.rule_bundles.expire(&self.agents);
@@ -442,7 +442,7 @@ impl State {
         for update in agent_updates.updates {
             if update.change == AgentChange::NodeRemoved {
                 let author = Author::new(AuthorKind::Member, "leader");
-                let note = "Kubernetes has removed the node";
+                let note = "Kubernetes removed the node";
                 if self
                     .remove_agent(&update.agent, &author, note, effects)
                     .is_err()
@@ -451,10 +451,10 @@ impl State {
                 }
             }
             if let Some(alert) = self.agents.apply(update) {
-                self.take_direct(Item::Alert(alert), &agent_updates.policy, effects);
+                self.accept_direct(Item::Alert(alert), &agent_updates.policy, effects);
             }
         }
-        // A bundle may have waited for an agent that has stopped.
+        // A rollout may have been waiting on an agent that just stopped.
         self.rule_bundles.promote_passed(&self.agents, self.now);
     }
 
@@ -471,7 +471,7 @@ impl State {
             .collect()
     }
 
-    /// Accepts the items of a batch that are not stored yet, or rejects the whole batch.
+    /// Accepts a batch's new items, or rejects the whole batch.
     fn admit_batch(
         &mut self,
         batch: Batch,
@@ -499,10 +499,10 @@ impl State {
                 self.admit_spooled(&node, lane, start, batch.items, policy, effects)
                     .unwrap_or_else(|error| self.reject(error))
             }
-            // These alerts come without a spool, so the state numbers them itself.
+            // These alerts have no spool, so the state assigns their sequence numbers.
             Numbering::Direct => {
                 for item in batch.items {
-                    self.take_direct(item, policy, effects);
+                    self.accept_direct(item, policy, effects);
                 }
                 BatchReply::Accepted {
                     through: Sequence(self.direct_through),
@@ -510,7 +510,7 @@ impl State {
             }
             Numbering::Activity => {
                 for item in batch.items {
-                    self.take_activity(item, effects);
+                    self.accept_activity(item, effects);
                 }
                 BatchReply::Accepted {
                     through: Sequence(self.counters.activity),
@@ -520,13 +520,13 @@ impl State {
     }
 
     /// Accepts an item without a sequence number.
-    pub(super) fn take_direct(&mut self, item: Item, policy: &Policy, effects: &mut Vec<Effect>) {
-        self.direct_through += item.sequences();
+    pub(super) fn accept_direct(&mut self, item: Item, policy: &Policy, effects: &mut Vec<Effect>) {
+        self.direct_through += item.sequence_count();
         let sequence = Sequence(self.direct_through);
-        self.take_item(item, |alert| direct_id(alert, sequence), policy, effects);
+        self.accept_item(item, |alert| direct_id(alert, sequence), policy, effects);
     }
 
-    /// Accepts the items of a lane that are not stored yet.
+    /// Accepts a lane's items, skipping any that are already stored.
     fn admit_spooled(
         &mut self,
         node: &Text,
@@ -543,18 +543,18 @@ impl State {
 
         let mut next = start.first;
         for item in items {
-            // An item can cover several sequences: a range of alerts that the agent has dropped.
+            // A range of dropped alerts is one item but covers several sequence numbers.
             let sequence = next;
-            let last = next.plus(item.sequences() - 1);
+            let last = next.plus(item.sequence_count() - 1);
             next = last.plus(1);
             if last <= before.through {
                 self.counters.retransmitted += u64::from(matches!(item, Item::Alert(_)));
                 continue;
             }
 
-            // The start of such a range may be stored already, and must not be counted again.
-            let item = part_above(item, sequence, before.through);
-            self.take_item(item, |_| lane.id(sequence), policy, effects);
+            // The start of the range may already be stored, so don't count it twice.
+            let item = trim_stored(item, sequence, before.through);
+            self.accept_item(item, |_| lane.id(sequence), policy, effects);
         }
 
         let through = after.through;
@@ -567,7 +567,7 @@ impl State {
         })
     }
 
-    fn take_item(
+    fn accept_item(
         &mut self,
         item: Item,
         id: impl FnOnce(&StoredAlert) -> AlertId,
@@ -577,7 +577,7 @@ impl State {
         match item {
             Item::Alert(alert) => {
                 let id = id(&alert);
-                self.take_alert(id, alert, policy, effects);
+                self.accept_alert(id, alert, policy, effects);
             }
             Item::Skip { count, reason } => self.counters.count_skipped(&reason, count),
             Item::Invalid { .. } => self.counters.invalid += 1,
@@ -602,7 +602,7 @@ impl State {
     }
 }
 
-/// A lane of one generation of a spool.
+/// One lane in a spool generation.
 #[derive(Debug, Clone, Copy)]
 struct SpoolLane {
     spool: SpoolId,
@@ -621,25 +621,25 @@ impl SpoolLane {
     }
 }
 
-/// Returns the ID of an alert that came without a sequence number. `sequence` is the number that
-/// the state assigns, or 0 if it has assigned none.
+/// Returns the ID for an alert that arrived without a sequence number. `sequence` is the number
+/// that the state assigned, or 0 if there isn't one.
 pub fn direct_id(alert: &StoredAlert, sequence: Sequence) -> AlertId {
     AlertId {
         spool: DIRECT_SPOOL,
         generation: Generation(0),
-        lane: Lane::of(alert.priority),
+        lane: Lane::for_priority(alert.priority),
         sequence,
     }
 }
 
-/// Returns the part of an item whose sequences are above `stored`. A skipped range can include
-/// alerts that the cluster has stored, if their ack was lost.
-fn part_above(item: Item, first: Sequence, stored: Sequence) -> Item {
+/// Trims sequence numbers up to and including `stored` from an item. A skipped range can overlap
+/// stored alerts if their ack was lost.
+fn trim_stored(item: Item, first: Sequence, stored: Sequence) -> Item {
     match item {
         Item::Skip { count, reason } => {
-            let known = stored.plus(1).0.saturating_sub(first.0);
+            let overlap = stored.plus(1).0.saturating_sub(first.0);
             Item::Skip {
-                count: count - known,
+                count: count - overlap,
                 reason,
             }
         }

@@ -1,5 +1,5 @@
 //! Queues an alert for its receivers. For each one, [`State::notify_receiver`] deduplicates the
-//! alert, chooses an [`Action`], carries it out, and updates the finding's notification log.
+//! alert, chooses and performs an [`Action`], and updates the finding's notification log.
 
 use std::sync::{Arc, LazyLock};
 
@@ -8,10 +8,10 @@ use tiercel_proto::AlertId;
 
 use crate::delivery::conversation::{Conversation, Subject, SubjectKey};
 use crate::delivery::conversations::{RECORD_BYTES, Timer};
-use crate::delivery::digest::{Added, Digest, DigestEntry};
+use crate::delivery::digest::{AddOutcome, Digest, DigestEntry};
 use crate::policy::OTHER_RULES;
 use crate::suppress::rate_limits::RateLimited;
-use crate::triage::finding::{Finding, NotificationLogEntry, Reported};
+use crate::triage::finding::{Finding, NotificationLogEntry, ReportedAlert};
 use crate::triage::incident::Novelty;
 use crate::triage::incidents::TriagedAlert;
 use crate::{AlertOutcome, Audience, Effect, Incident, Policy, State, StoredAlert, Target};
@@ -71,7 +71,7 @@ impl State {
 
         let now = self.now;
         if let Some(finding) = self.finding_mut(triaged) {
-            finding.reported = Some(Reported {
+            finding.reported = Some(ReportedAlert {
                 alert: triaged.id,
                 number: finding.alerts,
                 at: now,
@@ -115,8 +115,8 @@ impl State {
         }
         let subject = Subject::for_target(target, incident.incident_group, &entry, policy);
 
-        // Choose an action. The alerts in an overflow finding differ from each other, so they are
-        // counted where others would be dropped as duplicates.
+        // Choose an action. The alerts in an overflow finding aren't true duplicates, so count them
+        // instead of dropping them.
         let mut action = if is_known && triaged.is_overflow() {
             Action::RateLimit(RateLimited {
                 is_sender_wide: false,
@@ -130,12 +130,12 @@ impl State {
                 *rate_limit_verdict.get_or_insert_with(|| self.charge_rate_limit(alert, policy));
         }
 
-        // Carry it out. The repeat interval applies only to batched findings.
+        // Perform the action. The repeat interval applies only to batched findings.
         let mut dedup_ms = policy.dedup_window_ms;
         if action == Action::Batch {
             dedup_ms = dedup_ms.max(subject.repeat_ms);
         }
-        let is_named = self.carry_out(action, receiver, subject, entry, policy, effects);
+        let is_named = self.perform_action(action, receiver, subject, entry, policy, effects);
         self.log_notification(triaged, receiver, number, dedup_ms, is_named);
         Some(action)
     }
@@ -164,7 +164,8 @@ impl State {
         }
     }
 
-    /// Returns whether the entry's sender is within its quota, after a sweep if necessary.
+    /// Returns whether the entry's sender is within its quota. If it isn't, sweeps the
+    /// conversations to free up quota and checks again.
     fn make_room_for(&mut self, receiver: &Text, entry: &DigestEntry) -> bool {
         let sender = entry.originator();
         if self.conversations.has_room(receiver, &sender) {
@@ -185,7 +186,7 @@ impl State {
     }
 
     /// Returns whether a notification will name the finding, as opposed to only counting it.
-    fn carry_out(
+    fn perform_action(
         &mut self,
         action: Action,
         receiver: &Text,
@@ -205,10 +206,10 @@ impl State {
                 let is_due_now = action == Action::SendAfterPending;
                 let added = self.add_to_batch(receiver, subject, entry, is_due_now, effects);
                 match added {
-                    Added::Named | Added::Counted => self.counters.routed_grouped += 1,
-                    Added::Renewed => self.counters.routed_known += 1,
+                    AddOutcome::Named | AddOutcome::Counted => self.counters.routed_grouped += 1,
+                    AddOutcome::Merged => self.counters.routed_known += 1,
                 }
-                added != Added::Counted
+                added != AddOutcome::Counted
             }
             Action::RateLimit(limited) => {
                 self.counters.routed_rate_limited += 1;
@@ -236,10 +237,10 @@ impl State {
     ) {
         let key = subject.key.clone();
 
-        // The finding takes a notification and a message.
+        // Charge the sender's quota for both a notification and a message.
         self.charge(receiver, &entry, 2 * RECORD_BYTES);
         self.conversation_for(receiver, subject, &entry);
-        let message = self.send(receiver, &key, Digest::of(entry), effects);
+        let message = self.send(receiver, &key, Digest::from_entry(entry), effects);
 
         if let Some(conversation) = self.conversations.get_mut(receiver, &key) {
             conversation.lead = message;
@@ -254,16 +255,16 @@ impl State {
         entry: DigestEntry,
         is_due_now: bool,
         effects: &mut Vec<Effect>,
-    ) -> Added {
+    ) -> AddOutcome {
         let key = subject.key.clone();
 
         let waiting = self.waiting_digest(receiver, subject, &entry, is_due_now);
         let added = waiting.add(entry.clone());
-        if added == Added::Named {
+        if added == AddOutcome::Named {
             self.charge(receiver, &entry, 0);
         }
 
-        // A group without `group_wait` is due at once.
+        // A group without `group_wait` is due immediately.
         self.send_waiting(receiver, &key, effects);
         added
     }
@@ -280,20 +281,21 @@ impl State {
         } else {
             &entry.rule
         };
-        let mut subject = Subject::limit(rule.clone(), policy);
+        let mut subject = Subject::rate_limit(rule.clone(), policy);
         if !self
             .conversations
-            .has_room_for_limit(receiver, &subject.key)
+            .has_room_for_summary(receiver, &subject.key)
         {
-            subject = Subject::limit(SHARED_SUMMARY.clone(), policy);
+            subject = Subject::rate_limit(SHARED_SUMMARY.clone(), policy);
         }
 
         let is_due_now = false;
         self.waiting_digest(receiver, subject, &entry, is_due_now)
-            .summarise(entry, limited.is_notified);
+            .summarize(entry, limited.is_notified);
     }
 
-    /// Returns the digest in which a finding waits. The first finding sets the timer.
+    /// Returns the conversation's waiting digest. The first finding creates it and starts the
+    /// timer.
     fn waiting_digest(
         &mut self,
         receiver: &Text,
@@ -313,7 +315,7 @@ impl State {
                 conversation.due_after(now)
             };
             conversation.due = due;
-            conversation.waiting = Some(Digest::begin(entry));
+            conversation.waiting = Some(Digest::empty_for(entry));
             self.conversations
                 .set_timer(due, receiver, Timer::Send(key.clone()));
         }
@@ -321,10 +323,10 @@ impl State {
         self.conversations
             .get_mut(receiver, &key)
             .and_then(|conversation| conversation.waiting.as_mut())
-            .expect("the digest was begun above")
+            .expect("the digest was created above")
     }
 
-    /// Returns the conversation to which a finding is added, and begins it if necessary.
+    /// Returns the conversation for a finding, creating it if necessary.
     fn conversation_for(
         &mut self,
         receiver: &Text,
@@ -340,23 +342,23 @@ impl State {
             .entry(subject.key.clone())
             .or_insert_with(|| {
                 let owner = entry.originator();
-                receiver.shares.charge(&owner, RECORD_BYTES);
+                receiver.quotas.charge(&owner, RECORD_BYTES);
                 receiver.limit_subjects += usize::from(matches!(subject.key, SubjectKey::Limit(_)));
                 Conversation::new(Arc::clone(&subject), owner, now)
             });
 
-        // The timers of the route may have changed.
+        // The route's timers may have changed.
         conversation.subject = subject;
         conversation
     }
 
-    fn charge(&mut self, receiver: &Text, entry: &DigestEntry, further_bytes: usize) {
-        let shares = &mut self.conversations.receiver_mut(receiver).shares;
-        shares.charge(&entry.originator(), entry.bytes() + further_bytes);
+    fn charge(&mut self, receiver: &Text, entry: &DigestEntry, extra_bytes: usize) {
+        let quotas = &mut self.conversations.receiver_mut(receiver).quotas;
+        quotas.charge(&entry.originator(), entry.bytes() + extra_bytes);
     }
 
-    /// Records that the receiver knows the finding up to its alert `number`, which makes later
-    /// alerts duplicates for the next `dedup_ms`.
+    /// Records that the receiver was notified about the finding through alert `number`. Later
+    /// alerts are duplicates for the next `dedup_ms`.
     fn log_notification(
         &mut self,
         triaged: &TriagedAlert<'_>,
@@ -381,7 +383,7 @@ impl State {
         }
     }
 
-    /// For an alert that notified nobody, returns the earlier alert that it duplicates.
+    /// For an alert that triggered no notifications, returns the earlier alert that it duplicates.
     fn duplicate_of(&self, triaged: &TriagedAlert<'_>, policy: &Policy) -> Option<AlertId> {
         let alert = triaged.alert;
         let finding = self
@@ -404,19 +406,19 @@ impl State {
 fn has_spread(triaged: &TriagedAlert<'_>, incident: &Incident, audience: Audience) -> bool {
     match triaged.novelty {
         Novelty::SecondSender => true,
-        // A new place counts only if it reopened the incident or fits in the incident's bounded
-        // list of places. Otherwise a CronJob, with a new pod for each run, would cause replies
-        // forever.
-        Novelty::NewPlace => {
+        // A new location qualifies only if it reopened the incident or fits in the incident's
+        // bounded location list. Otherwise, a CronJob that creates a pod for each run would trigger
+        // replies forever.
+        Novelty::NewLocation => {
             audience == Audience::People
-                && (triaged.has_reopened || incident.lists_place_of(triaged.alert))
+                && (triaged.has_reopened || incident.has_location(triaged.alert))
         }
-        Novelty::NewFinding | Novelty::Repetition => false,
+        Novelty::NewFinding | Novelty::Repeat => false,
     }
 }
 
-/// Names the place that a finding spread to, such as `shop/cart on node-7`. An agent is named by
-/// its certificate, because it can claim anything else.
+/// Describes where a finding spread to, such as `shop/cart on node-7`. Uses an agent's certificate
+/// name, because anything else can be spoofed.
 fn resource_with_node(alert: &StoredAlert) -> Text {
     let node = if alert.sender.is_agent() {
         &alert.sender.name

@@ -1,11 +1,11 @@
-//! The whole state as text, for snapshots in tests.
+//! Renders the state as text for snapshot tests.
 
 use std::fmt::{self, Write as _};
 
 use super::State;
 use crate::InhibitionKey;
 use crate::delivery::outbox::DeliveryState;
-use crate::fleet::producers::Counted;
+use crate::fleet::producers::LaneProgress;
 
 impl State {
     /// Renders the whole state in a fixed order.
@@ -16,7 +16,7 @@ impl State {
         text
     }
 
-    /// Writes the state as text, one line for each object.
+    /// Writes one line per object.
     fn write(&self, text: &mut String) -> fmt::Result {
         let cluster = self
             .cluster_id
@@ -45,7 +45,7 @@ impl State {
 
         for (name, user) in self.users() {
             let login = user.login.name();
-            let sessions = user.sessions_len(self.now);
+            let sessions = user.session_count(self.now);
             let tokens = user.tokens.len();
             writeln!(
                 text,
@@ -97,8 +97,8 @@ impl State {
         self.write_conversations(text)?;
         self.write_outbox(text)?;
         for (id, dead_letter) in self.dead_letters.iter() {
-            let receiver = &dead_letter.row.receiver;
-            let summary = dead_letter.row.summary();
+            let receiver = &dead_letter.entry.receiver;
+            let summary = dead_letter.entry.summary();
             let reason = dead_letter.reason.name();
             writeln!(
                 text,
@@ -109,7 +109,7 @@ impl State {
         for (receiver, last_error) in self.last_errors() {
             writeln!(
                 text,
-                "last error of {receiver} at {}: {}",
+                "last error for {receiver} at {}: {}",
                 last_error.at, last_error.error
             )?;
         }
@@ -124,14 +124,14 @@ impl State {
                 "incident {}: {}, {} findings, {} alerts",
                 incident.origin,
                 incident.status.name(),
-                incident.findings_len(),
+                incident.finding_count(),
                 incident.alerts
             )?;
         }
         Ok(())
     }
 
-    /// Writes the findings that wait, and the messages that their receivers can update.
+    /// Writes the waiting findings and the updatable messages.
     fn write_conversations(&self, text: &mut String) -> fmt::Result {
         for (name, receiver) in self.conversations.receivers() {
             for conversation in receiver.conversations.values() {
@@ -158,9 +158,9 @@ impl State {
     }
 
     fn write_producers(&self, text: &mut String) -> fmt::Result {
-        for (spool, known) in self.producers.iter() {
-            for ((generation, lane), counted) in &known.lanes {
-                let (node, Counted { through, .. }) = (&known.owner, counted);
+        for (spool, producer) in self.producers.iter() {
+            for ((generation, lane), progress) in &producer.lanes {
+                let (node, LaneProgress { through, .. }) = (&producer.owner, progress);
                 writeln!(
                     text,
                     "producer {spool}/{generation}/{} {node} through {through}",
@@ -174,41 +174,41 @@ impl State {
         Ok(())
     }
 
-    /// Writes one line for each pending notification: what it is about, then when it is due or who
-    /// has claimed it. `suppressed` counts earlier alerts that the receiver was not notified about.
+    /// Writes one line per pending notification: its summary, then its due time or claim.
+    /// `suppressed` counts earlier alerts that the receiver wasn't notified about.
     fn write_outbox(&self, text: &mut String) -> fmt::Result {
-        for (id, row) in self.outbox.iter() {
+        for (id, outbox_entry) in self.outbox.iter() {
             write!(
                 text,
                 "notification {id} to {}: {}",
-                row.receiver,
-                row.summary()
+                outbox_entry.receiver,
+                outbox_entry.summary()
             )?;
-            if let Some(entry) = row.digest.single() {
+            if let Some(entry) = outbox_entry.digest.single() {
                 write!(text, " {} suppressed {}", entry.alert_id, entry.suppressed)?;
             }
-            let result_unknown = if row.result_unknown {
+            let result_unknown = if outbox_entry.result_unknown {
                 ", possible duplicate"
             } else {
                 ""
             };
-            match &row.delivery {
+            match &outbox_entry.delivery {
                 DeliveryState::Pending { due, error } => {
                     let error = error
                         .as_deref()
-                        .map(|error| format!(" after {error}"))
+                        .map(|error| format!(" (last error: {error})"))
                         .unwrap_or_default();
                     writeln!(
                         text,
                         ", due at {due}{error}, {} attempts{result_unknown}",
-                        row.attempts
+                        outbox_entry.attempts
                     )?;
                 }
                 DeliveryState::Claimed { owner, at, .. } => {
                     writeln!(
                         text,
                         ", attempt {} claimed at {at} by {owner}{result_unknown}",
-                        row.attempts
+                        outbox_entry.attempts
                     )?;
                 }
             }
@@ -216,7 +216,7 @@ impl State {
         Ok(())
     }
 
-    /// Writes one line for each counter that is not 0.
+    /// Writes one line per nonzero counter.
     fn write_counters(&self, text: &mut String) -> fmt::Result {
         let counters = &self.counters;
         let numbers = [
@@ -251,13 +251,13 @@ impl State {
             ("routed grouped", counters.routed_grouped),
             ("routed known", counters.routed_known),
             ("routed sent later", counters.routed_sent_later),
-            ("routed cancelled", counters.routed_cancelled),
+            ("routed canceled", counters.routed_canceled),
             ("notifications", counters.notifications),
             ("delivered", counters.delivered),
             ("messages evicted", counters.messages_evicted),
             ("resent", counters.resent),
             ("dead letters evicted", counters.dead_letters_evicted),
-            ("cancelled", counters.cancelled),
+            ("canceled", counters.canceled),
             ("attempts", counters.attempts),
             ("retries", counters.retries),
             ("result unknown", counters.result_unknown),

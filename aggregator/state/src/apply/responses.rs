@@ -1,7 +1,7 @@
-//! Puts the records of responses into the logs of their incidents.
+//! Adds response records to incident logs.
 //!
-//! A record arrives attached to an alert, which the history and the archives keep. But it is no finding: it
-//! begins no incident, opens none again, and notifies nobody.
+//! A record arrives attached to an alert, which is stored in the history and archives. The alert
+//! isn't a finding, though: it never opens or reopens an incident or triggers a notification.
 
 use tiercel_proto::AlertId;
 use tiercel_proto::response::{Record, Requester};
@@ -9,14 +9,15 @@ use tiercel_proto::response::{Record, Requester};
 use crate::{State, StoredAlert};
 
 impl State {
-    /// Adds a record to the incident from which a person has asked, or else to the latest incident of its
-    /// origin. An agent can only write to an incident to which it has added an alert.
+    /// Adds a record to the incident that the user requested the response from, falling back to the
+    /// origin's latest incident. An agent can write only to incidents that contain one of its
+    /// alerts.
     pub(super) fn log_response(&mut self, alert: &StoredAlert, record: Record) {
-        let named = match &record.requester {
+        let requested_from = match &record.requester {
             Requester::User { incident, .. } => incident.parse::<AlertId>().ok(),
             Requester::Policy { .. } => None,
         };
-        if let Some(id) = named.or_else(|| self.incidents.latest_of(alert.origin.key)) {
+        if let Some(id) = requested_from.or_else(|| self.incidents.latest_for(alert.origin.key)) {
             self.incidents
                 .log_response(id, &alert.sender, record, self.now);
         }

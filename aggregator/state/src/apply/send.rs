@@ -13,8 +13,8 @@ use crate::delivery::digest::{Digest, DigestEntry};
 use crate::delivery::outbox::{OutboxEntry, Purpose};
 use crate::{Effect, MessageKey, NotificationId, State, StoredAlert, direct_id};
 
-/// Findings that are due but wait for a pending notification are sent when that one has ended. In
-/// case it ends without a result, as after a restore, they are also tried at this interval.
+/// The retry interval for findings that are blocked by a pending notification. They're normally
+/// sent when that notification completes, but it may never complete, for example after a restore.
 const BLOCKED_RETRY_MS: u64 = 300_000;
 
 impl State {
@@ -38,7 +38,7 @@ impl State {
             .filter(|_| !is_quiet || self.blocking_notification(receiver, subject).is_some())
             .and_then(|conversation| conversation.lead)
             .and_then(|key| Some((key, self.conversations.message(receiver, key)?)))
-            .filter(|(_, message)| self.has_arrived_or_will(message));
+            .filter(|(_, message)| self.is_delivered_or_pending(message));
 
         ConversationView {
             subject,
@@ -49,35 +49,38 @@ impl State {
         }
     }
 
-    fn has_arrived_or_will(&self, message: &Message) -> bool {
+    fn is_delivered_or_pending(&self, message: &Message) -> bool {
         message.is_delivered
             || self
                 .outbox
                 .get(message.post)
-                .is_some_and(OutboxEntry::is_awaited)
+                .is_some_and(OutboxEntry::is_blocking)
     }
 
-    /// Returns the notification for which the further findings of a conversation wait.
+    /// Returns the pending notification that blocks a conversation's later findings.
     pub(super) fn blocking_notification(
         &self,
         receiver: &Text,
         subject: &SubjectKey,
     ) -> Option<&OutboxEntry> {
         let last = self.conversations.get(receiver, subject)?.last?;
-        self.outbox.get(last).filter(|row| row.is_awaited())
+        self.outbox
+            .get(last)
+            .filter(|outbox_entry| outbox_entry.is_blocking())
     }
 
-    /// Carries out the timers that are due.
-    pub(super) fn fire_timers(&mut self, effects: &mut Vec<Effect>) {
+    pub(super) fn fire_due_timers(&mut self, effects: &mut Vec<Effect>) {
         while let Some((receiver, timer)) = self.conversations.take_due(self.now) {
             match timer {
                 Timer::Send(subject) => {
                     self.send_waiting(&receiver, &subject, effects);
 
-                    let is_blocked = self
-                        .conversations
-                        .get(&receiver, &subject)
-                        .is_some_and(|it| it.waiting.is_some() && it.due <= self.now);
+                    let is_blocked =
+                        self.conversations
+                            .get(&receiver, &subject)
+                            .is_some_and(|conversation| {
+                                conversation.waiting.is_some() && conversation.due <= self.now
+                            });
                     if is_blocked {
                         let retry_at = self.now.plus_ms(BLOCKED_RETRY_MS);
                         self.conversations
@@ -91,8 +94,8 @@ impl State {
         }
     }
 
-    /// Sends the waiting findings of a conversation if they are due. They wait for a pending
-    /// notification of the conversation, unless they are more severe than that one.
+    /// Sends a conversation's waiting findings if they're due. A pending notification in the same
+    /// conversation blocks them unless they have a higher priority.
     pub(super) fn send_waiting(
         &mut self,
         receiver: &Text,
@@ -112,12 +115,14 @@ impl State {
         }
 
         let pending = self.blocking_notification(receiver, subject);
-        if pending.is_none_or(|row| waiting.priority.is_above(row.digest.priority)) {
+        if pending
+            .is_none_or(|outbox_entry| waiting.priority.is_above(outbox_entry.digest.priority))
+        {
             self.flush(receiver, subject, effects);
         }
     }
 
-    /// Sends the waiting findings of all conversations now.
+    /// Immediately sends the waiting findings in every conversation.
     pub(super) fn flush_all(&mut self, effects: &mut Vec<Effect>) {
         let waiting: Vec<(Text, SubjectKey)> = self
             .conversations
@@ -140,14 +145,14 @@ impl State {
         };
         conversation.sent_at = Some(now);
 
-        // However long the findings have waited, they continue the conversation.
+        // Mark the conversation active so that it keeps its lead, no matter how long the findings
+        // have waited.
         let active_at = std::mem::replace(&mut conversation.active_at, now);
         self.counters.routed_sent_later += digest.len();
         let message = self.send(receiver, subject, digest, effects);
 
-        // The lead is the message that further findings continue. Only in a conversation about an
-        // incident group does this message become the lead. Other conversations keep their lead, and get their
-        // previous `active_at` back.
+        // This message becomes the lead only for an incident group. Other conversations keep their
+        // lead and their previous `active_at`.
         if let Some(conversation) = self.conversations.get_mut(receiver, subject) {
             match subject {
                 SubjectKey::IncidentGroup(_) => conversation.lead = message,
@@ -158,8 +163,8 @@ impl State {
         }
     }
 
-    /// Enqueues the findings as the next notification of a conversation. Returns the key of the
-    /// message that the notification posts or continues.
+    /// Enqueues the findings as the conversation's next notification. Returns the key of the
+    /// message that it posts or follows up on.
     pub(super) fn send(
         &mut self,
         receiver: &Text,
@@ -174,13 +179,13 @@ impl State {
 
         let find_message = |key| {
             let message = self.conversations.message(receiver, key);
-            message.filter(|message| self.has_arrived_or_will(message))
+            message.filter(|message| self.is_delivered_or_pending(message))
         };
         let view = self.conversation_view(receiver, key);
         let (purpose, message) = view.choose_message(&subject, &digest, find_message);
 
         let digest = Arc::new(digest);
-        let row = OutboxEntry::new(
+        let outbox_entry = OutboxEntry::new(
             receiver,
             subject,
             owner,
@@ -188,92 +193,110 @@ impl State {
             digest,
             self.now,
         );
-        let id = self.enqueue(row.clone(), effects);
-        if row.purpose == Purpose::Post {
-            self.begin_message(id, &row);
+        let id = self.enqueue(outbox_entry.clone(), effects);
+        if outbox_entry.purpose == Purpose::Post {
+            self.track_message(id, &outbox_entry);
         }
 
         self.conversations.get_mut(receiver, key)?.last = Some(id);
         Some(message)
     }
 
-    /// Turns a pending reply into a new message if the message that it continues has not arrived.
-    /// That message may have been cancelled or rejected while the reply waited for it.
+    /// Turns a pending reply into a new message if its parent wasn't delivered. The parent may have
+    /// been canceled or rejected while the reply was waiting.
     pub(super) fn post_orphaned_reply(&mut self, id: NotificationId) {
-        let is_orphaned = |row: &&OutboxEntry| {
-            let message = self.conversations.message(&row.receiver, row.message);
-            row.purpose == Purpose::Reply && message.is_none_or(|message| !message.is_delivered)
+        let is_orphaned = |outbox_entry: &&OutboxEntry| {
+            let message = self
+                .conversations
+                .message(&outbox_entry.receiver, outbox_entry.message);
+            outbox_entry.purpose == Purpose::Reply
+                && message.is_none_or(|message| !message.is_delivered)
         };
         let Some(reply) = self.outbox.get(id).filter(is_orphaned) else {
             return;
         };
 
-        // The post needs a key of its own, because a rejected message may still arrive later.
+        // Use a new key, because a rejected message may still be delivered later.
         let missing_message = reply.message;
         let post = OutboxEntry {
             purpose: Purpose::Post,
             message: reply.subject.message_key(&reply.digest),
             ..reply.clone()
         };
-        self.begin_message(id, &post);
+        self.track_message(id, &post);
 
         let conversation = self
             .conversations
             .get_mut(&post.receiver, &post.subject.key);
-        if let Some(conversation) = conversation.filter(|it| it.lead == Some(missing_message)) {
+        if let Some(conversation) =
+            conversation.filter(|conversation| conversation.lead == Some(missing_message))
+        {
             conversation.lead = Some(post.message);
         }
-        self.outbox.update(id, |row| *row = post);
+        self.outbox.update(id, |outbox_entry| *outbox_entry = post);
     }
 
     pub(super) fn enqueue(
         &mut self,
-        row: OutboxEntry,
+        outbox_entry: OutboxEntry,
         effects: &mut Vec<Effect>,
     ) -> NotificationId {
         self.counters.notifications += 1;
         effects.push(Effect::NotificationPending {
-            receiver: row.receiver.clone(),
+            receiver: outbox_entry.receiver.clone(),
         });
-        self.outbox.enqueue(row)
+        self.outbox.enqueue(outbox_entry)
     }
 
-    /// Sends what has waited for the notification `row`, which holds up nothing any more: later
-    /// notifications about its message, the waiting findings of its conversation, and an update of
-    /// the status.
-    pub(crate) fn continue_after(&mut self, row: &OutboxEntry, effects: &mut Vec<Effect>) {
-        if self.outbox.has_rows_about(&row.receiver, row.message) {
+    /// Releases everything that `outbox_entry` was blocking: later notifications for its message,
+    /// its conversation's waiting findings, and status updates.
+    pub(crate) fn unblock_dependents(
+        &mut self,
+        outbox_entry: &OutboxEntry,
+        effects: &mut Vec<Effect>,
+    ) {
+        if self
+            .outbox
+            .has_entries_for(&outbox_entry.receiver, outbox_entry.message)
+        {
             effects.push(Effect::NotificationPending {
-                receiver: row.receiver.clone(),
+                receiver: outbox_entry.receiver.clone(),
             });
         }
 
-        self.send_waiting(&row.receiver, &row.subject.key, effects);
-        self.update_message(&row.receiver, row.message, Update::Status, effects);
+        self.send_waiting(&outbox_entry.receiver, &outbox_entry.subject.key, effects);
+        self.update_message(
+            &outbox_entry.receiver,
+            outbox_entry.message,
+            Update::Status,
+            effects,
+        );
     }
 
-    /// Enqueues a watchdog notification. It is no alert, so it is not counted as one. A watchdog that
-    /// is still pending is replaced by the new one.
+    /// Enqueues a watchdog notification, replacing any that's still pending. Watchdogs aren't
+    /// counted as alerts.
     pub(super) fn send_watchdog(&mut self, alert: &StoredAlert, effects: &mut Vec<Effect>) {
         let entry = DigestEntry::new(direct_id(alert, Sequence(0)), alert, self.now);
         let subject = Arc::new(Subject::activity(&entry, 0));
         let message = MessageKey(entry.fingerprint.0);
-        let digest = Arc::new(Digest::of(entry));
+        let digest = Arc::new(Digest::from_entry(entry));
 
         for target in alert.targets.iter() {
-            // A notification that may have arrived keeps its content, because receivers detect
-            // duplicates by its ID.
+            // If a notification may have been delivered, its content can't change, because
+            // receivers deduplicate by ID.
             let replaceable = self
                 .outbox
-                .about(&target.receiver, message)
-                .find(|(_, row)| !row.is_claimed() && !row.result_unknown)
+                .entries_for(&target.receiver, message)
+                .find(|(_, outbox_entry)| {
+                    !outbox_entry.is_claimed() && !outbox_entry.result_unknown
+                })
                 .map(|(id, _)| id);
 
             if let Some(id) = replaceable {
                 self.outbox
-                    .update(id, |row| row.digest = Arc::clone(&digest));
+                    .update(id, |outbox_entry| outbox_entry.digest = Arc::clone(&digest));
             } else {
-                let row = OutboxEntry::new(
+                let outbox_entry = OutboxEntry::new(
                     &target.receiver,
                     Arc::clone(&subject),
                     alert.originator(),
@@ -281,7 +304,7 @@ impl State {
                     Arc::clone(&digest),
                     self.now,
                 );
-                self.enqueue(row, effects);
+                self.enqueue(outbox_entry, effects);
             }
         }
     }

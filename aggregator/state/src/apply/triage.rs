@@ -1,4 +1,4 @@
-//! Changes the status of incidents, and lets the receivers know.
+//! Changes incident status and notifies receivers.
 
 use std::collections::BTreeSet;
 
@@ -10,13 +10,13 @@ use crate::{
     SeenIncident, State, StoredAlert, UnixMillis, UserActionError,
 };
 
-/// The name in the origin of the incident about two machines with the certificate of one agent.
+/// The origin name for incidents about two machines sharing an agent certificate.
 const STOLEN_CERTIFICATE_ORIGIN: &str = "component identity";
 
 impl State {
-    /// Applies the decision of a person to all of the incidents or to none. Returns its description
-    /// for the audit log, or `None` if nothing had to change.
-    pub(super) fn decide_incidents(
+    /// Applies a user's decision to the incidents atomically. Returns the audit log entry, or
+    /// `None` if nothing changed.
+    pub(super) fn apply_decision(
         &mut self,
         seen: &[SeenIncident],
         decision: &Decision,
@@ -30,12 +30,12 @@ impl State {
         let now = self.now;
         let mut changed = BTreeSet::new();
         for SeenIncident { id, revision } in seen {
-            let must_change = self
+            let would_change = self
                 .incidents
                 .get(*id)
                 .is_some_and(|incident| incident.is_changed_by(decision, &author));
-            if must_change && changed.insert(*id) {
-                self.incidents.change(*id, |incident| {
+            if would_change && changed.insert(*id) {
+                self.incidents.update(*id, |incident| {
                     incident.decide(decision, &author, note, *revision, now);
                 });
             }
@@ -68,7 +68,7 @@ impl State {
             };
             exists = true;
 
-            if matches!(decision, Decision::Resolve(_)) && incident.has_news_since(*revision) {
+            if matches!(decision, Decision::Resolve(_)) && incident.has_findings_since(*revision) {
                 return Err(UserActionError::UnseenFindings);
             }
             if *decision == Decision::Comment && !incident.has_room_for_comment() {
@@ -79,7 +79,7 @@ impl State {
         if exists {
             Ok(())
         } else {
-            Err(UserActionError::Unknown)
+            Err(UserActionError::NotFound)
         }
     }
 
@@ -104,36 +104,39 @@ impl State {
         self.describe_change(action, incidents, &format!("{result}{separator}{note}"))
     }
 
-    /// Describes a change for the audit log, with the IDs as its object and the origins as "before".
+    /// Builds an audit log entry with the incident IDs as `object` and their origins as `before`.
     fn describe_change(&self, action: &str, incidents: &BTreeSet<AlertId>, after: &str) -> Change {
-        // The audit log cuts its texts after a few names.
-        const NAMED_MAX: usize = 20;
+        // The audit log would truncate a longer list anyway.
+        const LISTED_MAX: usize = 20;
 
-        let named = incidents.iter().take(NAMED_MAX);
-        let ids: Vec<String> = named.clone().map(ToString::to_string).collect();
-        let origins: Vec<String> = named
+        let listed = incidents.iter().take(LISTED_MAX);
+        let ids: Vec<String> = listed.clone().map(ToString::to_string).collect();
+        let origins: Vec<String> = listed
             .filter_map(|id| self.incidents.get(*id))
             .map(|incident| incident.origin.to_string())
             .collect();
         Change::new(action, ids.join(", "), origins.join("; "), after)
     }
 
-    /// Resolves the incident of the component whose recovery the alert reports.
+    /// Resolves a component's incident in response to a recovery alert.
     pub(super) fn resolve_recovered(&mut self, alert: &StoredAlert, effects: &mut Vec<Effect>) {
         let now = self.now;
-        let running = self.incidents.running(alert.origin.key, now);
-        let Some(id) = running.filter(|it| it.needs_decision()).map(|it| it.id) else {
+        let ongoing = self.incidents.ongoing(alert.origin.key, now);
+        let Some(id) = ongoing
+            .filter(|incident| incident.needs_decision())
+            .map(|incident| incident.id)
+        else {
             return;
         };
 
-        self.incidents.change(id, |incident| incident.recover(now));
+        self.incidents.update(id, |incident| incident.recover(now));
         let recovered = BTreeSet::from([id]);
         self.cancel_resolved(&recovered);
         self.announce_decision(&recovered, effects);
     }
 
-    /// Removes an agent from the list, and resolves the incidents about its outages, which could
-    /// never end otherwise. Incidents about attacks stay, also that about a stolen certificate.
+    /// Removes an agent and resolves its outage incidents, which would otherwise stay open forever.
+    /// Security incidents, including stolen certificate incidents, stay open.
     pub(super) fn remove_agent(
         &mut self,
         agent: &Text,
@@ -143,7 +146,7 @@ impl State {
     ) -> Result<(), UserActionError> {
         self.agents
             .remove(agent, self.now)
-            .ok_or(UserActionError::Unknown)?;
+            .ok_or(UserActionError::NotFound)?;
 
         let outages: Vec<SeenIncident> = self
             .incidents
@@ -162,25 +165,25 @@ impl State {
             .collect();
         if !outages.is_empty() {
             let decision = Decision::Resolve(Classification::Benign);
-            self.decide_incidents(&outages, &decision, &note.into(), author, effects)?;
+            self.apply_decision(&outages, &decision, &note.into(), author, effects)?;
         }
         Ok(())
     }
 
-    /// Removes the data that is no longer needed of incidents that had ended by `time`. Incidents
-    /// that expire to make room are counted and written to the audit log. Then the status of all
-    /// messages is updated.
+    /// Prunes data from incidents that ended by `time`, then refreshes the status of all messages.
+    /// Any incidents that had to be expired to free up space are counted and recorded in the audit
+    /// log.
     pub(super) fn sweep_incidents(&mut self, time: UnixMillis, effects: &mut Vec<Effect>) {
         let expired = BTreeSet::from_iter(self.incidents.sweep(time));
         if !expired.is_empty() {
             self.counters.incidents_expired += expired.len() as u64;
-            let reason = format!("{} without a decision, to make room", expired.len());
+            let reason = format!("{} expired without triage to free up space", expired.len());
             let change = self.describe_change("expire incident", &expired, &reason);
             self.record_change(Author::new(AuthorKind::Member, "leader"), change);
             self.mark_decided(&expired);
         }
 
-        // A message may also have been kept open by an incident of notices that is gone now.
+        // A message may also have been held open by a notice-only incident that was just removed.
         self.update_messages(|_| true, effects);
     }
 
@@ -197,40 +200,45 @@ impl State {
         }
     }
 
-    /// Returns the incidents of a message, as somebody has seen them who reads only that message and
-    /// its replies. The result is empty if the message is too old.
+    /// Returns a message's incidents as seen by someone who has read only that message and its
+    /// replies. Returns nothing if the message is too old.
     ///
-    /// An incident has a revision of 0 if this person has not seen all of it: the incident is more
-    /// severe than the message, it has a rule or a finding with a warning that no message has named,
-    /// or further findings wait for the receiver or are in a later message.
+    /// An incident's revision is 0 if the reader hasn't seen all of it, that is, if:
+    /// - It's more severe than the message.
+    /// - It has a rule or finding at warning priority or above that no message has listed.
+    /// - It has additional findings that are undelivered or in a later message.
     pub fn incidents_in_message(&self, receiver: &str, key: MessageKey) -> Vec<SeenIncident> {
         let receiver: Text = receiver.into();
-        let Some(told) = self.conversations.receiver(&receiver) else {
+        let Some(receiver_state) = self.conversations.receiver(&receiver) else {
             return Vec::new();
         };
-        let Some(message) = told.messages.get(&key) else {
+        let Some(message) = receiver_state.messages.get(&key) else {
             return Vec::new();
         };
 
         let mut elsewhere: BTreeSet<AlertId> = self
             .undelivered_digests()
-            .filter(|(_, to)| **to == receiver)
+            .filter(|(_, name)| **name == receiver)
             .flat_map(|(digest, _)| digest.incidents.keys().copied())
             .collect();
-        for later in told.messages.values().filter(|it| it.post > message.post) {
+        for later in receiver_state
+            .messages
+            .values()
+            .filter(|other| other.post > message.post)
+        {
             elsewhere.extend(&later.incidents);
         }
 
-        // Earlier messages count too, because a more severe finding begins a new one.
-        let has_named_all_rules = |incident: &Incident| {
-            let messages = told
+        // Include earlier messages, because a more severe finding starts a new message.
+        let lists_all_rules = |incident: &Incident| {
+            let messages = receiver_state
                 .messages
                 .values()
-                .filter(|it| it.incidents.contains(&incident.id));
-            let named: BTreeSet<&Text> = messages.flat_map(|it| &it.rules).collect();
+                .filter(|other| other.incidents.contains(&incident.id));
+            let listed: BTreeSet<&Text> = messages.flat_map(|other| &other.rules).collect();
             let mut rules = incident.rules.iter();
             rules.all(|rule| {
-                named.contains(&rule.name) || !rule.priority.is_at_least(Priority::Warning)
+                listed.contains(&rule.name) || !rule.priority.is_at_least(Priority::Warning)
             })
         };
 
@@ -239,9 +247,9 @@ impl State {
             .map(|incident| {
                 let is_more_severe = incident.priority.is_above(message.digest.priority);
                 let has_seen_all = !is_more_severe
-                    && !incident.has_untold_findings
+                    && !incident.has_unreported_findings
                     && !elsewhere.contains(&incident.id)
-                    && has_named_all_rules(incident);
+                    && lists_all_rules(incident);
                 SeenIncident {
                     id: incident.id,
                     revision: Some(if has_seen_all { incident.revision } else { 0 }),

@@ -1,16 +1,17 @@
-//! Applies the actions of users.
+//! Applies user actions.
 
 use tiercel_tls::Role;
 
+use crate::plural::plural;
 use crate::{
     Author, Change, Effect, NewRevocation, Revocation, Silence, State, UserAction, UserActionError,
     rfc3339,
 };
 
-/// For this long, `UserAction::RecordOnce` adds no second entry to the audit log for the same
-/// change by the same author. An agent refuses a repeated request for longer than this, so no
-/// request is carried out twice with only one entry in the audit log.
-const REPETITION_MS: u64 = 5 * 60_000;
+/// How long `UserAction::RecordOnce` deduplicates identical changes by the same author. Agents
+/// reject repeated requests for longer than this, so a request can't run twice with only one audit
+/// log entry.
+const AUDIT_DEDUP_WINDOW_MS: u64 = 5 * 60_000;
 
 impl State {
     /// Applies an action and adds it to the audit log. `author` also becomes the author of the
@@ -23,8 +24,7 @@ impl State {
     ) -> Result<(), UserActionError> {
         let now = self.now;
 
-        // The arguments of `Change::new` are the action, its object, and the object before and
-        // after. An arm that returns early leaves no entry in the audit log.
+        // Arms that return early don't add an audit log entry.
         let change = match action {
             UserAction::SetSilence(silence) => self.set_silence(silence, &author, effects)?,
             UserAction::ExpireSilence { id } => {
@@ -36,7 +36,7 @@ impl State {
                 incidents,
                 decision,
                 note,
-            } => match self.decide_incidents(&incidents, &decision, &note, &author, effects)? {
+            } => match self.apply_decision(&incidents, &decision, &note, &author, effects)? {
                 Some(change) => change,
                 None => return Ok(()),
             },
@@ -50,16 +50,16 @@ impl State {
                 notifications,
                 alerts,
             } => {
-                let before = self.dead_letters_len();
+                let before = self.dead_letter_count();
                 for &id in &notifications {
                     self.dead_letters.take(id);
                 }
                 self.archives.remove_dead_letters(&receiver, &alerts);
 
-                let count = before - self.dead_letters_len();
+                let count = before - self.dead_letter_count();
                 let mut ids = Vec::from_iter(notifications.iter().map(ToString::to_string));
                 ids.extend(alerts.iter().map(ToString::to_string));
-                let discarded = format!("{count} dead letters: {}", ids.join(", "));
+                let discarded = format!("{}: {}", plural(count, "dead letter"), ids.join(", "));
                 Change::new("discard dead letters", receiver, discarded, "")
             }
             UserAction::RetryNow { receiver } => {
@@ -98,10 +98,10 @@ impl State {
             }
             UserAction::ResentToArchive { receiver, alerts } => {
                 self.archives.remove_dead_letters(&receiver, &alerts);
-                let count = format!("{} alerts", alerts.len());
+                let count = plural(alerts.len(), "alert");
                 Change::new("resend dead letters", receiver, "", count)
             }
-            UserAction::RecordOnce(change) if self.has_just_recorded(&author, &change) => {
+            UserAction::RecordOnce(change) if self.was_recently_recorded(&author, &change) => {
                 return Ok(());
             }
             UserAction::Record(change) | UserAction::RecordOnce(change) => change,
@@ -129,10 +129,10 @@ impl State {
         Ok(())
     }
 
-    fn has_just_recorded(&self, author: &Author, change: &Change) -> bool {
+    fn was_recently_recorded(&self, author: &Author, change: &Change) -> bool {
         let mut recent = self
             .audit_log()
-            .take_while(|entry| self.now.since_ms(entry.at) < REPETITION_MS);
+            .take_while(|entry| self.now.since_ms(entry.at) < AUDIT_DEDUP_WINDOW_MS);
         recent.any(|entry| entry.author == *author && entry.change == *change)
     }
 
@@ -143,7 +143,7 @@ impl State {
         author: &Author,
         effects: &mut Vec<Effect>,
     ) -> Result<Change, UserActionError> {
-        self.silences.expire(self.expiry_time(self.now));
+        self.silences.prune_expired(self.expiry_time(self.now));
         let id = silence.id;
         let before = self.silences.get(id).map(Silence::describe);
 
@@ -156,8 +156,7 @@ impl State {
         self.silences.set(silence, self.now)?;
         self.cancel_silenced(effects);
 
-        // A silence without a start time starts now, so its duration is known only after it was
-        // set.
+        // A silence without a start time starts now, so its duration isn't known until it's stored.
         let after = self.silences.get(id).map(Silence::describe);
         let action = if before.is_some() {
             "update silence"
@@ -177,7 +176,7 @@ impl State {
         new: NewRevocation,
         author: &Author,
     ) -> Result<Change, UserActionError> {
-        // Whoever has stolen the key of an agent may also have the tokens that exist now.
+        // An attacker who stole an agent's key may also have the current join tokens.
         let tokens = self
             .agent_tokens
             .iter()

@@ -1,5 +1,5 @@
-//! The versions of the configuration that all members share. The members validate them; the state
-//! decides which one is current.
+//! Version history for the shared configuration. Members validate each version, and the state
+//! determines which one is current.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -8,54 +8,55 @@ use tiercel_alert::Text;
 
 use crate::{Author, Change, UnixMillis};
 
-/// Limit for versions. A file with the content of a version that is no longer kept counts as new.
+/// The number of versions to keep. A file that matches an evicted version is treated as new.
 const VERSIONS_MAX: usize = 100;
 
-/// Number of the latest versions whose text is kept, for rollbacks. Each text can have 128 KiB.
-const TEXTS_MAX: usize = 10;
+/// The number of recent versions whose full text is kept for rollbacks. Each can be up to 128 KiB.
+const FULL_VERSIONS_MAX: usize = 10;
 
 /// A validated configuration.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NewConfig {
-    /// The shared sections as written.
+    /// The source text of the shared sections.
     pub text: Text,
-    /// Identifies the content, without formatting and comments.
+    /// A hash of the content, ignoring formatting and comments.
     pub digest: u128,
     /// The keys that differ from the current version.
     pub changes: Text,
-    /// The member whose file has this configuration; `None` if a user applies it.
-    pub file_of: Option<u64>,
-    /// The version that was edited. The configuration is refused if another version is current.
+    /// The member whose file this came from, or `None` if a user applied it.
+    pub source_member: Option<u64>,
+    /// The version that was edited. The change is rejected if that version is no longer current.
     pub base_version: Option<u64>,
 }
 
 impl NewConfig {
-    /// The digest of a file without shared sections. Its member leaves them to the cluster.
+    /// The digest of a file with no shared sections, which means that the member defers to the
+    /// cluster.
     pub const NO_SECTIONS: u128 = 0;
 }
 
-/// A configuration that is current, or was current earlier.
+/// A current or past configuration.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ConfigVersion {
-    /// Number, starting at 1.
+    /// The version number, starting at 1.
     pub number: u64,
     /// When it was applied.
     pub at: UnixMillis,
     /// Who applied it: a user, or the member whose file was changed.
     pub author: Author,
-    /// The keys that differ from the version before.
+    /// The keys that differ from the previous version.
     pub changes: Text,
-    /// Identifies the content.
+    /// A hash of the content.
     pub digest: u128,
-    /// The shared sections as written; `None` if they are no longer stored.
+    /// The source text of the shared sections, or `None` if it's no longer stored.
     pub text: Option<Text>,
 }
 
-/// All versions, and the contents of the files of the members.
+/// The version history and each member's file digest.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub struct ConfigVersions {
     versions: VecDeque<ConfigVersion>,
-    /// Digest of the last valid file of each member.
+    /// The digest of each member's last valid file.
     files: BTreeMap<u64, u128>,
 }
 
@@ -65,34 +66,35 @@ impl ConfigVersions {
         self.versions.back()
     }
 
-    /// Returns the versions, the latest first.
+    /// Returns the versions, newest first.
     pub fn iter(&self) -> impl Iterator<Item = &ConfigVersion> {
         self.versions.iter().rev()
     }
 
-    /// Returns the digest of the file of a member, once the member has reported it.
-    pub fn file_of(&self, node: u64) -> Option<u128> {
-        self.files.get(&node).copied()
+    /// Returns the digest of a member's file, if the member has reported one.
+    pub fn file_digest(&self, member: u64) -> Option<u128> {
+        self.files.get(&member).copied()
     }
 
-    /// Whether the file of a member differs from the current version.
-    pub fn is_outdated(&self, node: u64) -> bool {
+    /// Returns whether a member's file differs from the current version.
+    pub fn is_outdated(&self, member: u64) -> bool {
         let current = self.current().map(|version| version.digest);
         let file = self
-            .file_of(node)
+            .file_digest(member)
             .filter(|file| *file != NewConfig::NO_SECTIONS);
         current.is_some() && file.is_some() && file != current
     }
 
-    /// Whether any member has shared sections in its file, which a change by a user would outdate.
-    pub fn is_from_files(&self) -> bool {
+    /// Returns whether any member's file has shared sections, which a user's change would make
+    /// stale.
+    pub fn is_managed_by_files(&self) -> bool {
         self.files
             .values()
             .any(|file| *file != NewConfig::NO_SECTIONS)
     }
 
-    /// Whether the configuration would undo a change that was made after its author had read it.
-    /// A repeated proposal undoes nothing, because its content is current.
+    /// Returns whether `new` would overwrite a concurrent change. A retried proposal doesn't
+    /// conflict, because its content is already current.
     pub(crate) fn conflicts_with(&self, new: &NewConfig) -> bool {
         let (Some(base_version), Some(current)) = (new.base_version, self.current()) else {
             return false;
@@ -100,12 +102,13 @@ impl ConfigVersions {
         base_version != current.number && new.digest != current.digest
     }
 
-    /// Makes the configuration the current version, and returns the entry for the audit log.
-    /// Returns `None` if the configuration is current already, or comes from an outdated file.
+    /// Makes `new` the current version and returns the audit log entry. Returns `None` if it's
+    /// already current or comes from an outdated file.
     ///
     /// An outdated file must not undo changes that were made while its member was down. A file is
-    /// outdated if it is the first file of a new member, or if it equals an earlier version. The
-    /// exception is a deliberate rollback: the member's previous file was the current version.
+    /// outdated if it's a new member's first file or if it matches an earlier version. The
+    /// exception is a deliberate rollback, where the member's previous file matched the current
+    /// version.
     pub(crate) fn apply(
         &mut self,
         new: NewConfig,
@@ -114,21 +117,19 @@ impl ConfigVersions {
     ) -> Option<Change> {
         let current = self.current().map(|version| version.digest);
 
-        // `file_of` is the member whose file has this configuration, or `None` if a user applies
-        // it. `files` has the digest of the last file of each member.
-        if let Some(node) = new.file_of {
-            let previous = self.files.insert(node, new.digest);
+        if let Some(member) = new.source_member {
+            let previous = self.files.insert(member, new.digest);
             if new.digest == NewConfig::NO_SECTIONS {
                 return None;
             }
 
-            let is_earlier = self
+            let matches_earlier_version = self
                 .versions
                 .iter()
                 .any(|version| version.digest == new.digest);
             let is_first_file = previous.is_none();
             let was_up_to_date = previous == current;
-            let is_outdated = is_first_file || (is_earlier && !was_up_to_date);
+            let is_outdated = is_first_file || (matches_earlier_version && !was_up_to_date);
             if current.is_some() && is_outdated {
                 return None;
             }
@@ -150,7 +151,7 @@ impl ConfigVersions {
         if self.versions.len() > VERSIONS_MAX {
             self.versions.pop_front();
         }
-        for version in self.versions.iter_mut().rev().skip(TEXTS_MAX) {
+        for version in self.versions.iter_mut().rev().skip(FULL_VERSIONS_MAX) {
             version.text = None;
         }
 
@@ -158,9 +159,9 @@ impl ConfigVersions {
         Some(Change::new("apply configuration", object, "", new.changes))
     }
 
-    /// Removes the files of nodes that are no longer members.
+    /// Drops the file digests of former members.
     pub(crate) fn set_members(&mut self, members: &BTreeSet<u64>) {
-        self.files.retain(|node, _| members.contains(node));
+        self.files.retain(|member, _| members.contains(member));
     }
 }
 
@@ -169,15 +170,15 @@ mod tests {
     use super::*;
     use crate::tests::ada;
 
-    /// Applies contents from files (`1:a` is `a` in the file of node 1) or of users, and returns
-    /// the current contents.
+    /// Applies each step and checks the resulting version number and content. `1:a` means that
+    /// member 1's file contains `a`; a bare `a` is applied by a user.
     #[track_caller]
     fn check(steps: &[(&str, &str)]) {
         let mut config = ConfigVersions::default();
         for (step, expected) in steps {
-            let (file_of, text) = step
+            let (source_member, text) = step
                 .split_once(':')
-                .map_or((None, *step), |(node, text)| (node.parse().ok(), text));
+                .map_or((None, *step), |(member, text)| (member.parse().ok(), text));
             let digest = text
                 .bytes()
                 .fold(0, |digest, byte| digest << 8 | u128::from(byte));
@@ -186,7 +187,7 @@ mod tests {
                     text: text.into(),
                     digest,
                     changes: "".into(),
-                    file_of,
+                    source_member,
                     base_version: None,
                 },
                 &ada(),
@@ -200,7 +201,7 @@ mod tests {
     }
 
     #[test]
-    fn file_without_shared_sections_changes_nothing_until_it_gets_some() {
+    fn file_is_ignored_until_it_has_shared_sections() {
         check(&[
             ("1:a", "1 a"),
             ("1:", "1 a"),
@@ -211,7 +212,7 @@ mod tests {
     }
 
     #[test]
-    fn files_that_are_changed_one_after_another_are_one_change() {
+    fn rolling_file_update_creates_one_version() {
         check(&[
             ("1:a", "1 a"),
             ("2:a", "1 a"),
@@ -223,7 +224,7 @@ mod tests {
     }
 
     #[test]
-    fn earlier_content_is_applied_if_a_current_file_was_changed_back() {
+    fn reverting_a_current_file_rolls_back() {
         check(&[
             ("1:a", "1 a"),
             ("2:a", "1 a"),
@@ -235,8 +236,8 @@ mod tests {
     }
 
     #[test]
-    fn outdated_files_change_nothing() {
-        // Node 2 was off for two changes, and gets the first of them late. Node 3 is new.
+    fn outdated_files_are_ignored() {
+        // Member 2 was down for two changes and receives the first one late. Member 3 is new.
         check(&[
             ("1:a", "1 a"),
             ("2:a", "1 a"),
@@ -245,12 +246,12 @@ mod tests {
             ("2:b", "3 c"),
             ("3:x", "3 c"),
         ]);
-        // Their next change counts.
+        // A subsequent change does take effect.
         check(&[("1:a", "1 a"), ("3:x", "1 a"), ("3:y", "2 y")]);
     }
 
     #[test]
-    fn users_can_apply_every_content() {
+    fn users_can_apply_any_content() {
         check(&[
             ("1:a", "1 a"),
             ("b", "2 b"),
@@ -261,12 +262,12 @@ mod tests {
     }
 
     #[test]
-    fn second_edit_of_one_version_conflicts_with_the_first() {
+    fn concurrent_edits_conflict() {
         let edit = |digest, base_version| NewConfig {
             text: "".into(),
             digest,
             changes: "".into(),
-            file_of: None,
+            source_member: None,
             base_version,
         };
         let mut config = ConfigVersions::default();
@@ -276,14 +277,17 @@ mod tests {
         config.apply(edit(2, Some(1)), &ada(), UnixMillis(2));
 
         assert!(config.conflicts_with(&edit(3, Some(1))));
-        assert!(!config.conflicts_with(&edit(2, Some(1))), "a repetition");
+        assert!(
+            !config.conflicts_with(&edit(2, Some(1))),
+            "a retry should not conflict"
+        );
         assert!(!config.conflicts_with(&edit(3, None)));
     }
 
-    /// A user applies 200 configurations, which differ in their digests. Only the newest versions
-    /// are kept, and even fewer keep their text. The current version is among them.
+    /// Only the newest versions are kept. Only the last few of those, including the current
+    /// version, keep their text.
     #[test]
-    fn number_of_versions_and_texts_is_limited() {
+    fn version_history_is_limited() {
         let mut config = ConfigVersions::default();
         for digest in 0..200 {
             config.apply(
@@ -291,7 +295,7 @@ mod tests {
                     text: "".into(),
                     digest,
                     changes: "".into(),
-                    file_of: None,
+                    source_member: None,
                     base_version: None,
                 },
                 &ada(),
@@ -304,7 +308,7 @@ mod tests {
                 .iter()
                 .filter(|version| version.text.is_some())
                 .count(),
-            TEXTS_MAX
+            FULL_VERSIONS_MAX
         );
         assert!(
             config

@@ -1,12 +1,13 @@
-//! The time by which old things are deleted. It does not follow a jump of the cluster's time until the
-//! jump is confirmed, because the cause may be a wrong clock. An outage and a restore look the same.
-//! An operator can confirm a jump at once; the leader does so after a day, if the clocks still agree.
+//! The clock used for retention. It ignores a jump in cluster time until the jump is confirmed,
+//! because a bad clock is indistinguishable from an outage or a restore. An operator can confirm a
+//! jump immediately. Otherwise, the leader confirms it after a day if the clocks still agree.
 
 use serde::{Deserialize, Serialize};
 
 use crate::UnixMillis;
 
-/// A longer time between two commands is a jump. The leader commits a command at least once an hour.
+/// The longest gap between commands that doesn't count as a jump. The leader commits a command at
+/// least once an hour.
 const GAP_MS_MAX: u64 = 2 * 3_600_000;
 
 /// How long the leader waits before it confirms a jump.
@@ -14,12 +15,12 @@ const HOLD_MS: u64 = 24 * 3_600_000;
 
 #[derive(Debug, Clone, Copy, Default, Serialize, Deserialize)]
 pub(crate) struct ExpiryClock {
-    /// A time that an operator has confirmed. Advancing to it is no jump.
+    /// The latest confirmed time. Advancing to it doesn't count as a jump.
     confirmed: UnixMillis,
     jump: Option<TimeJump>,
 }
 
-/// Jumps of the cluster's time that deletion does not follow yet.
+/// Unconfirmed clock jumps. Retention ignores them, so a bad clock can't delete data.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TimeJump {
     /// The sum of the jumps.
@@ -29,14 +30,14 @@ pub struct TimeJump {
 }
 
 impl TimeJump {
-    /// Returns the time to which the last of the jumps has led.
+    /// Returns the cluster time right after the latest jump.
     pub fn at(self) -> UnixMillis {
         UnixMillis(self.held_until.0.saturating_sub(HOLD_MS))
     }
 }
 
 impl ExpiryClock {
-    /// Returns the jump that is held if the time of the state advances from `before` to `now`.
+    /// Returns the unconfirmed jump that would result from advancing from `before` to `now`.
     pub(crate) fn jump(&self, before: UnixMillis, now: UnixMillis) -> Option<TimeJump> {
         let gap_ms = now.since_ms(before.max(self.confirmed));
         let is_first_command = before == UnixMillis(0);
@@ -54,7 +55,7 @@ impl ExpiryClock {
         self.jump = self.jump(before, now);
     }
 
-    /// Follows all jumps up to this time at once.
+    /// Confirms all jumps up to `time`.
     pub(crate) fn confirm(&mut self, time: UnixMillis) {
         self.confirmed = time;
         self.jump = None;

@@ -9,63 +9,63 @@ use uuid::Uuid;
 use crate::format::FORMAT;
 use crate::{Change, UnixMillis};
 
-/// Limit for unused join tokens; a cluster has only a few members.
+/// The maximum number of unused join tokens. A cluster has only a few members.
 const JOINING_MAX: usize = 32;
 
-/// Lifetime of a join token: enough to set up a machine.
-const JOIN_TOKEN_VALID_MS: u64 = 24 * 3_600_000;
+/// The lifetime of a join token, long enough to set up a machine.
+const JOIN_TOKEN_TTL_MS: u64 = 24 * 3_600_000;
 
-/// Limit for IDs of removed members. Beyond it the lowest one is evicted.
+/// The number of removed member IDs to keep. The lowest is evicted first.
 const DEPARTED_MAX: usize = 1_000;
 
-/// The members in the replicated state. openraft has a list of its own.
+/// The replicated state's view of the membership. openraft keeps its own list.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Membership {
     /// The highest ID that was ever assigned.
-    last_node: u64,
+    last_id: u64,
     members: BTreeSet<u64>,
     departed: BTreeSet<u64>,
     joining: BTreeMap<u64, JoiningMember>,
     /// Clusters from which this one was restored or recovered. Their remaining members must stop.
     ancestors: Vec<Uuid>,
-    /// The format of stored and sent data; 0 before the cluster has an ID.
+    /// The storage and wire format version, or 0 until the cluster has an ID.
     format: u32,
 }
 
-/// A node that has a join token.
+/// A prospective member that has been issued a join token.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct JoiningMember {
-    /// The name that its certificate must have.
+    /// The required certificate name.
     pub name: Text,
-    /// Where peers will reach it.
+    /// The address that peers connect to.
     pub raft: Text,
-    /// Where agents will reach it.
+    /// The address that agents connect to.
     pub ingest: Text,
     /// SHA-256 of the token.
     pub token: [u8; 32],
-    /// The disk of the node that used the token. Only this node may repeat the request.
+    /// The disk ID of the member that redeemed the token. Only that member can retry the request.
     pub disk: Option<Uuid>,
     /// When the token was created.
     pub at: UnixMillis,
 }
 
-/// A change of the members or of the format. Each one is in the audit log.
+/// A membership or format change. Every change is recorded in the audit log.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum MembershipChange {
-    /// Creates a join token for a new node ID.
+    /// Creates a join token for a new member ID.
     Add {
-        /// The name that its certificate must have.
+        /// The required certificate name.
         name: Text,
-        /// Where peers will reach it.
+        /// The address that peers connect to.
         raft: Text,
-        /// Where agents will reach it.
+        /// The address that agents connect to.
         ingest: Text,
         /// SHA-256 of the token.
         token: [u8; 32],
     },
-    /// Uses a join token.
+    /// Redeems a join token.
     Join {
-        node: u64,
+        member_id: u64,
         /// SHA-256 of the token.
         token: [u8; 32],
         name: Text,
@@ -73,16 +73,17 @@ pub enum MembershipChange {
     },
     /// Revokes a join token.
     CancelJoin { node: u64 },
-    /// Ends an upgrade: data is stored and sent in the format of the new release.
+    /// Finalizes an upgrade by switching to the new release's format.
     RaiseFormat { format: u32 },
 }
 
-/// Why a change of the members was rejected.
+/// Why a membership change was rejected.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error, Serialize, Deserialize)]
 pub enum MembershipError {
-    /// The limit for join tokens is reached.
+    /// There are too many unused join tokens.
     #[error(
-        "{JOINING_MAX} join tokens are unused; revoke one with `tiercelctl cluster remove`, or wait until one expires"
+        "there are already {JOINING_MAX} unused join tokens; revoke one with `tiercelctl cluster \
+         remove`, or wait for one to expire"
     )]
     TooMany,
     /// The join token does not exist.
@@ -90,54 +91,60 @@ pub enum MembershipError {
         "the join token is unknown, expired or revoked; create one with `tiercelctl cluster add`"
     )]
     Unknown,
-    /// The token is not the one that was created for this node ID.
-    #[error("the token is wrong")]
+    /// The token doesn't match the one issued for this member ID.
+    #[error("invalid join token")]
     WrongToken,
-    #[error("the token was made for a node with another name in its certificate")]
+    #[error("the join token was issued for a different certificate name")]
     WrongName,
     #[error(
-        "the token was used by another node, or by this one before it lost its disk: make a new one"
+        "the join token was already used, either by another member or by this one before it lost \
+         its data; create a new token"
     )]
     Used,
 }
 
 impl Membership {
-    /// Nodes that have a join token and have not joined yet, by ID.
+    /// Members that have a join token but haven't joined yet, by ID.
     pub fn joining(&self) -> impl Iterator<Item = (u64, &JoiningMember)> {
         self.joining
             .iter()
-            .map(|(node, joining_member)| (*node, joining_member))
+            .map(|(id, joining_member)| (*id, joining_member))
     }
 
-    /// Returns the node with this ID, if it has a join token.
-    pub fn joining_member(&self, node: u64) -> Option<&JoiningMember> {
-        self.joining.get(&node)
+    /// Returns the joining member with this ID.
+    pub fn joining_member(&self, id: u64) -> Option<&JoiningMember> {
+        self.joining.get(&id)
     }
 
-    /// Returns the node with this ID, if this is the digest of its token, and the token is neither
-    /// used nor expired.
-    pub fn invited(&self, node: u64, token: [u8; 32], now: UnixMillis) -> Option<&JoiningMember> {
-        let member = self.joining_member(node)?;
-        let is_open = member.disk.is_none() && now.since_ms(member.at) < JOIN_TOKEN_VALID_MS;
-        (is_open && member.token == token).then_some(member)
+    /// Returns the joining member with this ID if `token` matches its token hash and the token is
+    /// unused and unexpired.
+    pub fn verify_token(
+        &self,
+        id: u64,
+        token: [u8; 32],
+        now: UnixMillis,
+    ) -> Option<&JoiningMember> {
+        let member = self.joining_member(id)?;
+        let is_usable = member.disk.is_none() && now.since_ms(member.at) < JOIN_TOKEN_TTL_MS;
+        (is_usable && member.token == token).then_some(member)
     }
 
-    /// Whether the node was removed. IDs are never reused.
-    pub fn has_left(&self, node: u64) -> bool {
-        self.departed.contains(&node)
+    /// Returns whether the member was removed. IDs are never reused.
+    pub fn was_removed(&self, id: u64) -> bool {
+        self.departed.contains(&id)
     }
 
     /// Whether this cluster was restored or recovered from the cluster with this ID.
-    pub fn continues(&self, cluster: Uuid) -> bool {
+    pub fn descends_from(&self, cluster: Uuid) -> bool {
         self.ancestors.contains(&cluster)
     }
 
-    /// The clusters from which this one was restored or recovered, the oldest first.
+    /// The clusters that this one was restored or recovered from, oldest first.
     pub fn ancestors(&self) -> impl Iterator<Item = &Uuid> {
         self.ancestors.iter()
     }
 
-    /// The format of stored and sent data.
+    /// The storage and wire format version.
     pub(crate) fn format(&self) -> u32 {
         if self.format == 0 {
             FORMAT
@@ -155,31 +162,31 @@ impl Membership {
         while self.departed.len() > DEPARTED_MAX {
             self.departed.pop_first();
         }
-        self.last_node = self
-            .last_node
+        self.last_id = self
+            .last_id
             .max(members.last().copied().unwrap_or_default());
-        self.joining.retain(|node, _| !members.contains(node));
+        self.joining.retain(|id, _| !members.contains(id));
         self.members = members;
     }
 
-    /// Continues as another cluster, with this node as its only member.
+    /// Starts a new cluster that contains only `member`.
     pub(crate) fn start_new_cluster(&mut self, ancestor: Option<Uuid>, member: u64) {
         self.ancestors.extend(ancestor);
         self.set_members([member].into());
 
-        // A token that was open in a backup may have been used or revoked since.
+        // Tokens may have been used or revoked since the backup.
         self.joining.clear();
     }
 
-    /// Applies a change. Returns the ID of the affected node or the new format, and an entry for
-    /// the audit log unless nothing has changed.
+    /// Applies a change. Returns the affected member ID or the new format version, plus an audit
+    /// log entry if anything changed.
     pub(crate) fn apply(
         &mut self,
         at: UnixMillis,
         change: MembershipChange,
     ) -> Result<(u64, Option<Change>), MembershipError> {
         self.joining
-            .retain(|_, joining_member| at.since_ms(joining_member.at) < JOIN_TOKEN_VALID_MS);
+            .retain(|_, joining_member| at.since_ms(joining_member.at) < JOIN_TOKEN_TTL_MS);
 
         match change {
             MembershipChange::Add {
@@ -192,16 +199,16 @@ impl Membership {
                     return Err(MembershipError::TooMany);
                 }
 
-                self.last_node += 1;
-                let node = self.last_node;
+                self.last_id += 1;
+                let member_id = self.last_id;
                 let change = Change::new(
                     "add member",
-                    node,
+                    member_id,
                     "",
                     format_args!("{name} at {raft}, {ingest} for agents"),
                 );
                 self.joining.insert(
-                    node,
+                    member_id,
                     JoiningMember {
                         name,
                         raft,
@@ -211,17 +218,17 @@ impl Membership {
                         at,
                     },
                 );
-                Ok((node, Some(change)))
+                Ok((member_id, Some(change)))
             }
             MembershipChange::Join {
-                node,
+                member_id,
                 token,
                 name,
                 disk,
             } => {
                 let joining_member = self
                     .joining
-                    .get_mut(&node)
+                    .get_mut(&member_id)
                     .ok_or(MembershipError::Unknown)?;
                 if joining_member.token != token {
                     return Err(MembershipError::WrongToken);
@@ -230,26 +237,34 @@ impl Membership {
                     return Err(MembershipError::WrongName);
                 }
 
-                // The first request binds the token to its disk. Only that disk may repeat the
-                // request.
+                // The first request binds the token to a disk ID. Retries must use the same one.
                 match joining_member.disk {
-                    Some(known) if known != disk => Err(MembershipError::Used),
-                    Some(_) => Ok((node, None)),
+                    Some(bound) if bound != disk => Err(MembershipError::Used),
+                    Some(_) => Ok((member_id, None)),
                     None => {
                         joining_member.disk = Some(disk);
-                        Ok((node, Some(Change::new("join", node, "joining", "learner"))))
+                        Ok((
+                            member_id,
+                            Some(Change::new("join", member_id, "joining", "learner")),
+                        ))
                     }
                 }
             }
-            MembershipChange::CancelJoin { node } => {
-                let joining_member = self.joining.remove(&node).ok_or(MembershipError::Unknown)?;
+            MembershipChange::CancelJoin { node: member_id } => {
+                let joining_member = self
+                    .joining
+                    .remove(&member_id)
+                    .ok_or(MembershipError::Unknown)?;
                 let before = format!("{}, joining", joining_member.name);
-                Ok((node, Some(Change::new("remove member", node, before, ""))))
+                Ok((
+                    member_id,
+                    Some(Change::new("remove member", member_id, before, "")),
+                ))
             }
             MembershipChange::RaiseFormat { format } => {
                 let before = self.format();
-                // Two concurrent requests can be applied in any order, and the format must not
-                // fall.
+                // Concurrent requests can be applied in any order, and the version must never
+                // decrease.
                 self.format = before.max(format);
                 let change = Change::new("finalize upgrade", "format", before, self.format);
                 Ok((self.format.into(), Some(change)))
@@ -278,56 +293,68 @@ mod tests {
     fn join(
         membership: &mut Membership,
         at: u64,
-        node: u64,
+        member_id: u64,
         token: u8,
         name: &str,
         disk: u128,
     ) -> Result<(u64, bool), MembershipError> {
         let change = MembershipChange::Join {
-            node,
+            member_id,
             token: [token; 32],
             name: name.into(),
             disk: Uuid::from_u128(disk),
         };
         membership
             .apply(UnixMillis(at), change)
-            .map(|(node, change)| (node, change.is_some()))
+            .map(|(member_id, change)| (member_id, change.is_some()))
     }
 
     #[test]
-    fn only_an_open_token_is_an_invitation() {
+    fn accepts_only_unused_unexpired_tokens() {
         let mut membership = Membership::default();
-        let node = add(&mut membership, 0);
-        let JoiningMember { token, name, .. } = membership.joining[&node].clone();
+        let member_id = add(&mut membership, 0);
+        let JoiningMember { token, name, .. } = membership.joining[&member_id].clone();
         assert!(
             membership
-                .invited(node, token, UnixMillis(23 * HOUR_MS))
+                .verify_token(member_id, token, UnixMillis(23 * HOUR_MS))
                 .is_some()
         );
         assert!(
             membership
-                .invited(node, token, UnixMillis(24 * HOUR_MS))
+                .verify_token(member_id, token, UnixMillis(24 * HOUR_MS))
                 .is_none()
         );
-        assert!(membership.invited(node, [99; 32], UnixMillis(0)).is_none());
+        assert!(
+            membership
+                .verify_token(member_id, [99; 32], UnixMillis(0))
+                .is_none()
+        );
 
         let mut restored = membership.clone();
         restored.start_new_cluster(None, 7);
-        assert!(restored.invited(node, token, UnixMillis(0)).is_none());
+        assert!(
+            restored
+                .verify_token(member_id, token, UnixMillis(0))
+                .is_none()
+        );
 
         let disk = Uuid::from_u128(1);
         let join = MembershipChange::Join {
-            node,
+            member_id,
             token,
             name,
             disk,
         };
         membership.apply(UnixMillis(0), join).unwrap();
-        assert!(membership.invited(node, token, UnixMillis(0)).is_none());
+        assert!(
+            membership
+                .verify_token(member_id, token, UnixMillis(0))
+                .is_none()
+        );
     }
 
     #[test]
-    fn ids_are_never_given_twice() {
+    fn ids_are_never_reused() {
         let mut membership = Membership::default();
         membership.set_members([1, 2, 3].into());
         assert_eq!(add(&mut membership, 0), 4);
@@ -337,52 +364,53 @@ mod tests {
         assert_eq!(add(&mut membership, 0), 5, "IDs are not reused");
         membership.set_members([1, 2, 3, 5].into());
         membership.set_members([1, 2, 3].into());
-        assert!(membership.has_left(5) && !membership.has_left(3));
-        assert_eq!(add(&mut membership, 0), 6, "that of a former member too");
+        assert!(membership.was_removed(5) && !membership.was_removed(3));
+        assert_eq!(
+            add(&mut membership, 0),
+            6,
+            "a former member's ID is not reused"
+        );
     }
 
     #[test]
-    fn token_lets_one_disk_of_one_name_in_for_a_day() {
-        // `add` reserves a node ID for a member named "four" with this token. `join` presents a
-        // token, a name and a disk ID for that node. The second argument of both is the time in
-        // milliseconds.
+    fn token_is_bound_to_name_and_disk_and_expires() {
         let token = 7;
         let wrong_token = 8;
         let [disk, other_disk, late_disk] = [1, 2, 3];
         let mut membership = Membership::default();
-        let node = add(&mut membership, 0);
+        let member_id = add(&mut membership, 0);
         assert_eq!(
-            join(&mut membership, 0, node, wrong_token, "four", disk),
+            join(&mut membership, 0, member_id, wrong_token, "four", disk),
             Err(MembershipError::WrongToken)
         );
         assert_eq!(
-            join(&mut membership, 0, node, token, "five", disk),
+            join(&mut membership, 0, member_id, token, "five", disk),
             Err(MembershipError::WrongName)
         );
 
-        // The first valid request changes the membership (`true`). The same disk may repeat the
-        // request, but another disk cannot use the token.
+        // Only the first valid request changes the membership. The same disk can retry, but a
+        // different disk can't use the token.
         assert_eq!(
-            join(&mut membership, 0, node, token, "four", disk),
-            Ok((node, true))
+            join(&mut membership, 0, member_id, token, "four", disk),
+            Ok((member_id, true))
         );
         assert_eq!(
-            join(&mut membership, 0, node, token, "four", disk),
-            Ok((node, false)),
-            "the answer may have been lost"
+            join(&mut membership, 0, member_id, token, "four", disk),
+            Ok((member_id, false)),
+            "a retry should succeed, since the response may have been lost"
         );
         assert_eq!(
-            join(&mut membership, 0, node, token, "four", other_disk),
+            join(&mut membership, 0, member_id, token, "four", other_disk),
             Err(MembershipError::Used)
         );
 
-        // A token that was created in hour 1 has expired in hour 25.
-        let late = add(&mut membership, HOUR_MS);
+        // Tokens expire after 24 hours.
+        let late_id = add(&mut membership, HOUR_MS);
         assert_eq!(
             join(
                 &mut membership,
                 25 * HOUR_MS,
-                late,
+                late_id,
                 token,
                 "four",
                 late_disk

@@ -1,27 +1,25 @@
-//! Turns the replicated state, and commands for it, into bytes that are stored or sent to other
-//! members, and back.
+//! Encodes and decodes the replicated state and its commands for storage and replication.
 //!
-//! Bytes always carry their **format**, a number. A release reads the formats of all earlier
-//! releases, up to [`FORMAT`]. It writes the format of the cluster ([`State::format`]), which stays
-//! that of the previous release until `tiercelctl cluster finalize-upgrade` raises it to
-//! [`FORMAT`]. So members of both releases work together, and an upgraded member can be downgraded
-//! until then.
+//! Encoded data is always tagged with a **format** version. A release can read every released
+//! format up to [`FORMAT`], but writes the cluster's format ([`State::format`]). The cluster stays
+//! on the previous release's format until `tiercelctl cluster finalize-upgrade` raises it to
+//! [`FORMAT`]. Until then, both releases interoperate and an upgraded member can be downgraded.
 //!
-//! **Before the first release** there is only one format, and it may change freely. Raise both
-//! numbers in `format.rs`, so that older data is rejected with a clear error. Then rename the
-//! folder in `tests/formats`, and write its files again as in step 4.
+//! **Before the first release**, there's only one format, and it can change freely. Bump both
+//! numbers in `format.rs` so that older data is rejected with a clear error. Then rename the
+//! directory in `tests/formats` and regenerate its fixtures as in step 4.
 //!
-//! **After the first release**, a change of a stored type or of the effect of a command needs a
-//! further format. These are the steps from format 6 to 7 (`tests/support/upgrade/next-format.patch` is a
+//! **After the first release**, any change to a stored type or to a command's behavior requires a
+//! new format. To go from format 6 to 7 (see `tests/support/upgrade/next-format.patch` for a
 //! complete example):
 //!
-//! 1. Raise [`FORMAT`].
-//! 2. Implement both functions of [`Stored`] for each type that contains the changed one: keep the
-//!    old type in `codec/v6.rs`, and convert with `From`. A command that format 6 does not have is
-//!    [`CodecError::NotFinalized`] there.
+//! 1. Bump [`FORMAT`].
+//! 2. Implement both [`Stored`] methods for every type that contains the changed type. Keep the old
+//!    type in `codec/v6.rs`, and convert with `From`. Encoding a new command in format 6 must
+//!    return [`CodecError::NotFinalized`].
 //! 3. Until [`State::format`] is 7, apply commands exactly as the previous release does.
-//! 4. Write the files of the new format:
-//!    `TIERCEL_WRITE_FORMAT=1 cargo nextest run -p tiercel-state codec`.
+//! 4. Generate the new format's fixtures: `TIERCEL_WRITE_FORMAT=1 cargo nextest run -p
+//!    tiercel-state codec`.
 
 #[cfg(test)]
 mod tests;
@@ -38,26 +36,28 @@ use super::{Author, Batch, Command, HeartbeatReport, State, UserAction};
 
 pub const RELEASE: &str = env!("CARGO_PKG_VERSION");
 
-/// Smaller values are not compressed: they have only one alert, which does not repeat itself.
+/// The compression threshold. Smaller values aren't worth compressing, because a single alert has
+/// little redundancy.
 const COMPRESSED_BYTES_MIN: usize = 4 << 10;
 
-/// The fastest levels of zstd are negative. They still find the texts that alerts have in common.
+/// Negative zstd levels are the fastest, and still deduplicate the strings that alerts share.
 const COMPRESSION_LEVEL: i32 = -1;
 
-/// Limit for the memory that damaged bytes can claim. No command comes near it.
+/// Caps the allocation that corrupt data can trigger. No valid command comes close.
 const DECOMPRESSED_BYTES_MAX: usize = 256 << 20;
 
-/// A type whose bytes are stored or sent to members of another release.
+/// A type that's persisted or sent to members that may run a different release.
 pub trait Stored: Serialize + DeserializeOwned {
-    /// Whether [`Encoded`] compresses large values. Equal values then need not have equal bytes.
+    /// Whether [`Encoded`] compresses large values. If so, equal values may have different
+    /// encodings.
     const IS_COMPRESSED: bool = false;
 
-    /// Returns the bytes of the value in a format that this release writes.
+    /// Encodes the value in the given format, which must be one that this release can write.
     fn to_format(&self, _format: u32) -> Result<Vec<u8>, CodecError> {
         Ok(postcard::to_stdvec(self)?)
     }
 
-    /// Reads bytes of a format that this release reads.
+    /// Decodes a value from the given format, which must be one that this release can read.
     fn from_format(_format: u32, bytes: &[u8]) -> Result<Self, CodecError> {
         Ok(postcard::from_bytes(bytes)?)
     }
@@ -68,52 +68,56 @@ impl Stored for Command {
     const IS_COMPRESSED: bool = true;
 }
 
-// What followers forward to the leader.
+// Types that followers forward to the leader.
 impl Stored for Vec<Batch> {
     const IS_COMPRESSED: bool = true;
 }
 impl Stored for Vec<HeartbeatReport> {}
 impl Stored for (Author, UserAction) {}
 
-/// A value that cannot be turned into bytes or back.
+/// An encoding or decoding error.
 #[derive(Debug, thiserror::Error)]
 pub enum CodecError {
     #[error(transparent)]
     UnknownFormat(#[from] UnknownFormat),
-    /// The cluster still has a format that only earlier releases write.
+    /// The cluster's format is too old for this release to write.
     #[error(
-        "the cluster has format {0}, which this release cannot write; install the previous release on all members and run `tiercelctl cluster finalize-upgrade` first"
+        "the cluster uses format {0}, which this release cannot write; install the previous \
+         release on all members and run `tiercelctl cluster finalize-upgrade` first"
     )]
     SkippedRelease(u32),
-    /// Members of the previous release could not apply the command.
+    /// Members running the previous release wouldn't be able to apply the command.
     #[error(
-        "the cluster has format {0}, which lacks this command; run `tiercelctl cluster finalize-upgrade` first"
+        "the cluster uses format {0}, which does not support this command; run `tiercelctl \
+         cluster finalize-upgrade` first"
     )]
     NotFinalized(u32),
-    /// The value or its bytes are damaged.
+    /// The value is invalid or its encoding is corrupt.
     #[error(transparent)]
     Postcard(#[from] postcard::Error),
     #[error("failed to compress or decompress: {0}")]
     Compression(#[from] std::io::Error),
 }
 
-/// Bytes in a format that this release does not read.
+/// The data is in a format that this release can't read.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum UnknownFormat {
     #[error(
-        "it has format {found}, but this release ({RELEASE}) reads formats up to {FORMAT}; install {release} or a newer release"
+        "found format {found}, but this release ({RELEASE}) only supports formats up to {FORMAT}; \
+         install {release} or later"
     )]
     Newer { found: u32, release: String },
     #[error(
-        "it has format {0}, which only development builds wrote, but this release ({RELEASE}) needs \
-         format {FIRST_FORMAT} or later; keep the data for the build that wrote it, and start with \
-         an empty `data_dir`"
+        "found format {0}, which was only used by development builds, but this release \
+         ({RELEASE}) needs format {FIRST_FORMAT} or later; keep the data for the build that wrote \
+         it, and start with an empty `data_dir`"
     )]
     Unreleased(u32),
 }
 
 impl UnknownFormat {
-    /// `release` names the writer in the error, such as `release 0.2.0`.
+    /// Checks that this release can read the format. `release` identifies the writer in the error
+    /// message, for example `release 0.2.0`.
     pub fn check(found: u32, release: impl fmt::Display) -> Result<(), Self> {
         match found {
             ..FIRST_FORMAT => Err(Self::Unreleased(found)),
@@ -126,7 +130,7 @@ impl UnknownFormat {
     }
 }
 
-/// The bytes of a [`Stored`] value with their format.
+/// An encoded [`Stored`] value, tagged with its format.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Encoded {
     format: u32,
@@ -136,7 +140,7 @@ pub struct Encoded {
 }
 
 impl Encoded {
-    /// Encodes a value in that format.
+    /// Encodes a value in the given format.
     pub fn new<T: Stored>(format: u32, value: &T) -> Result<Self, CodecError> {
         check_format(format)?;
         if format + 1 < FORMAT {
@@ -146,8 +150,8 @@ impl Encoded {
         let raw = value.to_format(format)?;
         let (bytes, raw_length) = if T::IS_COMPRESSED && raw.len() >= COMPRESSED_BYTES_MIN {
             let mut compressed = zstd::bulk::compress(&raw, COMPRESSION_LEVEL)?;
-            // The log keeps its latest entries in memory and counts only their length, so unused
-            // capacity would take memory that is not counted.
+            // The log caches recent entries and accounts only for their length, so spare capacity
+            // would be untracked memory.
             compressed.shrink_to_fit();
             (compressed, Some(raw.len()))
         } else {
@@ -174,12 +178,12 @@ impl Encoded {
         check_format(self.format)
     }
 
-    /// The format of the bytes.
+    /// The format version.
     pub fn format(&self) -> u32 {
         self.format
     }
 
-    /// The bytes as they are stored, which may be compressed.
+    /// The stored bytes, which may be compressed.
     pub fn bytes(&self) -> &[u8] {
         &self.bytes
     }
@@ -191,7 +195,7 @@ impl Encoded {
 }
 
 fn check_format(format: u32) -> Result<(), UnknownFormat> {
-    UnknownFormat::check(format, "the release of the other members")
+    UnknownFormat::check(format, "the other members' release")
 }
 
 impl fmt::Display for Encoded {

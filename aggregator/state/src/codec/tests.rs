@@ -1,4 +1,4 @@
-//! Reads files of every format, and detects changes of stored types.
+//! Tests that every format can be read and that stored types don't change accidentally.
 
 use std::fmt::Write as _;
 use std::fs;
@@ -11,7 +11,7 @@ use tiercel_tls::ClientRole;
 use uuid::Uuid;
 
 use super::*;
-use crate::apply::delivery_log::Covered;
+use crate::apply::delivery_log::LoggedSubject;
 use crate::delivery::conversation::SubjectKey;
 use crate::delivery::conversations::Timer;
 use crate::delivery::outbox::{DeliveryState, Purpose};
@@ -21,51 +21,51 @@ use crate::tests::ada;
 use crate::triage::incident::RULES_MAX;
 use crate::*;
 
-/// Writes the files of the current format instead of comparing with them.
-const WRITE: &str = "TIERCEL_WRITE_FORMAT";
+/// Set this environment variable to regenerate the current format's fixtures.
+const WRITE_ENV: &str = "TIERCEL_WRITE_FORMAT";
 
-fn file(format: u32, name: &str) -> PathBuf {
+fn fixture_path(format: u32, name: &str) -> PathBuf {
     PathBuf::from(env!("CARGO_MANIFEST_DIR")).join(format!("tests/formats/v{format}/{name}"))
 }
 
-/// Returns the content of a file of a format. Writes it first if that was requested and the file is
-/// of the current format.
-fn stored(format: u32, name: &str, current: impl FnOnce() -> Vec<u8>) -> Vec<u8> {
-    let path = file(format, name);
-    if format == FORMAT && std::env::var_os(WRITE).is_some() {
+/// Reads a fixture. If requested, regenerates it first, but only for the current format.
+fn fixture(format: u32, name: &str, current: impl FnOnce() -> Vec<u8>) -> Vec<u8> {
+    let path = fixture_path(format, name);
+    if format == FORMAT && std::env::var_os(WRITE_ENV).is_some() {
         fs::create_dir_all(path.parent().unwrap()).unwrap();
         fs::write(&path, current()).unwrap();
     }
-    fs::read(&path).unwrap_or_else(|error| panic!("{}: {error}; {}", path.display(), advice()))
+    fs::read(&path).unwrap_or_else(|error| panic!("{}: {error}; {}", path.display(), hint()))
 }
 
-fn advice() -> String {
+fn hint() -> String {
     format!(
-        "if a release has format {FORMAT}, add a format as aggregator/state/src/codec/mod.rs describes; if not, run \
-         `{WRITE}=1 cargo nextest run -p tiercel-state codec`"
+        "if format {FORMAT} has been released, add a new format as described in \
+         aggregator/state/src/codec/mod.rs; otherwise, run `{WRITE_ENV}=1 cargo nextest run -p \
+         tiercel-state codec`"
     )
 }
 
-fn samples() -> TracerConfig {
+fn tracer_config() -> TracerConfig {
     TracerConfig::default()
         .default_borrowed_bytes_value(&[0; 16])
-        // Some numbers must not be zero, and a low one would be the ID of a notification.
+        // Some numbers must be nonzero, and a small value would collide with a notification ID.
         .default_u64_value(1_000)
         .default_string_value("rule=x".to_owned())
 }
 
-/// One value of each variant of an enum.
+/// Returns a sample of each enum variant.
 fn variants<T: DeserializeOwned>() -> Vec<T> {
-    Tracer::new(samples())
+    Tracer::new(tracer_config())
         .trace_type(&Samples::new())
         .unwrap()
         .1
 }
 
-/// Commands that fill every collection of the state, then one of each variant.
+/// Returns commands that populate every collection in the state, followed by one of each variant.
 fn commands() -> Vec<Command> {
-    // Each line has a time in seconds and a command of the scripts in `crate::tests`. The details
-    // do not matter: the commands only have to leave something in each collection.
+    // This uses the script syntax from `crate::tests`. The details don't matter as long as no
+    // collection ends up empty.
     let script = "
         1 admit web-1 1 1 shell cause effect skip:2 bad storm-1 storm-2 storm-3 storm-4 group@chat,desk
         2 direct known@mail quiet lost@mail
@@ -101,7 +101,7 @@ fn commands() -> Vec<Command> {
         )
     });
 
-    // The scripts have no words for the following commands.
+    // The script syntax doesn't support the following commands.
     let at = UnixMillis(8_000);
     let through = ArchiveCursor {
         received_at: at,
@@ -122,7 +122,6 @@ fn commands() -> Vec<Command> {
         }],
     };
 
-    // `variants` returns one sample of each variant of the enum that its use requires.
     let changes = variants()
         .into_iter()
         .map(|change| Command::ChangeMembership {
@@ -158,7 +157,7 @@ fn commands() -> Vec<Command> {
         text: "route: {}".into(),
         digest: 1,
         changes: "route".into(),
-        file_of: Some(1),
+        source_member: Some(1),
         base_version: None,
     };
     let configured = Command::UserAction {
@@ -213,11 +212,11 @@ fn commands() -> Vec<Command> {
         });
     }
 
-    // The first alert of the script began an incident.
+    // The script's first alert opened an incident.
     let incident = replay(FORMAT, scripted.clone().take(1))
         .incidents()
         .next()
-        .map(|it| it.as_seen());
+        .map(|incident| incident.as_seen());
     let action = UserAction::Decide {
         incidents: Vec::from_iter(incident),
         decision: Decision::Acknowledge,
@@ -229,7 +228,7 @@ fn commands() -> Vec<Command> {
         action,
     };
 
-    // More rules than an incident holds.
+    // More rules than an incident can hold.
     let rules: Vec<String> = (0..=RULES_MAX)
         .map(|rule| format!("s/r{rule}@none"))
         .collect();
@@ -272,7 +271,7 @@ fn replay(format: u32, commands: impl IntoIterator<Item = Command>) -> State {
     let cluster = Uuid::from_u128(2);
     state.start_new_cluster(&NewCluster {
         cluster,
-        node: 1,
+        member_id: 1,
         at: UnixMillis(1),
         author: ada(),
         action: "restore",
@@ -287,11 +286,11 @@ fn replay(format: u32, commands: impl IntoIterator<Item = Command>) -> State {
 }
 
 #[test]
-fn every_format_is_read() {
+fn reads_every_format() {
     for format in FIRST_FORMAT..=FORMAT {
-        let encoded = stored(format, "state", || state().to_format(FORMAT).unwrap());
+        let encoded = fixture(format, "state", || state().to_format(FORMAT).unwrap());
         let mut text = State::from_format(format, &encoded).unwrap().render();
-        let encoded = stored(format, "commands", || {
+        let encoded = fixture(format, "commands", || {
             let encoded: Vec<_> = commands()
                 .iter()
                 .map(|command| command.to_format(FORMAT).unwrap())
@@ -306,16 +305,16 @@ fn every_format_is_read() {
             )
             .unwrap();
         }
-        stored(format, "expected.txt", || text.clone().into_bytes());
-        expect_test::expect_file![file(format, "expected.txt")].assert_eq(&text);
+        fixture(format, "expected.txt", || text.clone().into_bytes());
+        expect_test::expect_file![fixture_path(format, "expected.txt")].assert_eq(&text);
     }
 }
 
-/// Members of both releases compare checksums of these bytes.
+/// Members running different releases compare checksums of these bytes.
 #[test]
-fn format_is_written_as_by_the_release_that_introduced_it() {
+fn fixtures_round_trip_byte_for_byte() {
     for format in FIRST_FORMAT.max(FORMAT - 1)..=FORMAT {
-        let state = fs::read(file(format, "state")).unwrap();
+        let state = fs::read(fixture_path(format, "state")).unwrap();
         assert_eq!(
             State::from_format(format, &state)
                 .unwrap()
@@ -323,9 +322,10 @@ fn format_is_written_as_by_the_release_that_introduced_it() {
                 .unwrap(),
             state
         );
-        for command in
-            postcard::from_bytes::<Vec<Vec<u8>>>(&fs::read(file(format, "commands")).unwrap())
-                .unwrap()
+        for command in postcard::from_bytes::<Vec<Vec<u8>>>(
+            &fs::read(fixture_path(format, "commands")).unwrap(),
+        )
+        .unwrap()
         {
             assert_eq!(
                 Command::from_format(format, &command)
@@ -341,10 +341,10 @@ fn format_is_written_as_by_the_release_that_introduced_it() {
 /// Replaying commands must yield the same state as loading a snapshot, because members take their
 /// snapshots at different log positions.
 #[test]
-fn commands_of_each_format_lead_to_its_state() {
+fn replay_matches_snapshot_in_every_format() {
     for format in FIRST_FORMAT..=FORMAT {
         let commands: Vec<Vec<u8>> =
-            postcard::from_bytes(&fs::read(file(format, "commands")).unwrap()).unwrap();
+            postcard::from_bytes(&fs::read(fixture_path(format, "commands")).unwrap()).unwrap();
         let state = replay(
             format,
             commands
@@ -352,7 +352,7 @@ fn commands_of_each_format_lead_to_its_state() {
                 .map(|bytes| Command::from_format(format, bytes).unwrap()),
         );
         assert!(
-            state.to_format(format).unwrap() == fs::read(file(format, "state")).unwrap(),
+            state.to_format(format).unwrap() == fs::read(fixture_path(format, "state")).unwrap(),
             "format {format}"
         );
     }
@@ -368,7 +368,7 @@ fn formats_before_the_first_release_are_rejected() {
         };
         let error = encoded.decode::<State>().unwrap_err().to_string();
         assert!(
-            error.starts_with(&format!("it has format {format}, "))
+            error.starts_with(&format!("found format {format}, "))
                 && error.contains(&format!("needs format {FIRST_FORMAT} or later"))
                 && error.ends_with("start with an empty `data_dir`"),
             "{error}"
@@ -377,7 +377,7 @@ fn formats_before_the_first_release_are_rejected() {
 }
 
 #[test]
-fn large_command_is_compressed_and_a_wrong_length_is_an_error() {
+fn compresses_large_command_and_rejects_wrong_length() {
     let mut admissions = commands().into_iter().filter_map(|command| {
         let Command::Admit(admission) = command else {
             return None;
@@ -399,13 +399,13 @@ fn large_command_is_compressed_and_a_wrong_length_is_an_error() {
     ));
 }
 
-/// Describes the bytes of each stored type: names, order and types of its fields and variants.
+/// Describes each stored type's layout: the names, order and types of its fields and variants.
 fn types() -> String {
-    let (mut tracer, samples) = (Tracer::new(samples()), Samples::new());
+    let (mut tracer, samples) = (Tracer::new(tracer_config()), Samples::new());
     macro_rules! trace {
         ($($stored:ty),* $(,)?) => { $(tracer.trace_type::<$stored>(&samples).unwrap();)* };
     }
-    // Enums first: the tracer sees all variants only of the type that it is asked for.
+    // Trace enums first, because the tracer explores all variants only for the top-level type.
     trace!(
         AuthorKind,
         ClientRole,
@@ -442,7 +442,7 @@ fn types() -> String {
         AgentState,
         crate::Presence,
         AgentChange,
-        Covered,
+        LoggedSubject,
         SubjectKey,
         Timer,
         NotificationEvent,
@@ -461,32 +461,32 @@ fn types() -> String {
 #[test]
 fn stored_types_change_only_with_the_format() {
     let types = types();
-    let known = stored(FORMAT, "types.txt", || types.clone().into_bytes());
-    let known = String::from_utf8(known).unwrap();
+    let bytes = fixture(FORMAT, "types.txt", || types.clone().into_bytes());
+    let expected = String::from_utf8(bytes).unwrap();
     let changed: Vec<_> = types
         .lines()
-        .filter(|line| !known.lines().any(|known| known == *line))
+        .filter(|line| !expected.lines().any(|known| known == *line))
         .collect();
     assert!(
-        types == known,
-        "stored types have changed, so data of format {FORMAT} is lost; {}\n{changed:#?}",
-        advice()
+        types == expected,
+        "stored types changed, which breaks existing format {FORMAT} data; {}\n{changed:#?}",
+        hint()
     );
 }
 
 #[test]
 fn sample_fills_every_collection() {
     let text = format!("{:#?}", state());
-    // Fields of the state are indented by 4, their own collections by 8.
+    // The state's fields are indented by 4 spaces, and their nested collections by 8.
     let is_empty = |line: &&str| {
         (line.ends_with("{},") || line.ends_with("[],")) && line.find(|c| c != ' ') <= Some(8)
     };
 
-    // An overflow needs 25,000 findings, which are too many for a stored sample. The tests of the
-    // shares restore a state that has one.
+    // An overflow takes 25,000 findings, too many for a fixture. The quota tests cover restoring a
+    // state that has one.
     assert_eq!(
         text.lines().filter(is_empty).collect::<Vec<_>>(),
         ["        overflows: {},"],
-        "fill them in `commands`"
+        "populate these collections in `commands`"
     );
 }

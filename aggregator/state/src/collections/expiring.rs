@@ -1,5 +1,4 @@
-//! A map with a size limit whose entries expire. Beyond the limit, the entry that expires first is
-//! evicted.
+//! A bounded map with expiring entries. When it's full, the entry that expires soonest is evicted.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -7,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::UnixMillis;
 
-/// A map whose entries each have an end time. It is serialised without its index by that time.
+/// A map in which each entry has an expiration time. The expiration index isn't serialized.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(
     from = "BTreeMap<K, (UnixMillis, V)>",
@@ -17,56 +16,56 @@ use crate::UnixMillis;
         deserialize = "K: Ord + Copy + Deserialize<'de>, V: Deserialize<'de>"
     )
 )]
-pub(crate) struct Expiring<K: Ord, V> {
+pub(crate) struct ExpiringMap<K: Ord, V> {
     by_key: BTreeMap<K, (UnixMillis, V)>,
-    by_end: BTreeSet<(UnixMillis, K)>,
+    by_expiry: BTreeSet<(UnixMillis, K)>,
 }
 
-impl<K: Ord + Copy, V> From<BTreeMap<K, (UnixMillis, V)>> for Expiring<K, V> {
+impl<K: Ord + Copy, V> From<BTreeMap<K, (UnixMillis, V)>> for ExpiringMap<K, V> {
     fn from(by_key: BTreeMap<K, (UnixMillis, V)>) -> Self {
-        let by_end = by_key
+        let by_expiry = by_key
             .iter()
-            .map(|(key, (ends_at, _))| (*ends_at, *key))
+            .map(|(key, (expires_at, _))| (*expires_at, *key))
             .collect();
-        Self { by_key, by_end }
+        Self { by_key, by_expiry }
     }
 }
 
-impl<K: Ord, V> From<Expiring<K, V>> for BTreeMap<K, (UnixMillis, V)> {
-    fn from(expiring: Expiring<K, V>) -> Self {
+impl<K: Ord, V> From<ExpiringMap<K, V>> for BTreeMap<K, (UnixMillis, V)> {
+    fn from(expiring: ExpiringMap<K, V>) -> Self {
         expiring.by_key
     }
 }
 
-impl<K: Ord, V> Default for Expiring<K, V> {
+impl<K: Ord, V> Default for ExpiringMap<K, V> {
     fn default() -> Self {
         Self {
             by_key: BTreeMap::new(),
-            by_end: BTreeSet::new(),
+            by_expiry: BTreeSet::new(),
         }
     }
 }
 
-impl<K: Ord + Copy, V> Expiring<K, V> {
-    /// Inserts an entry and returns how many others were evicted for it.
+impl<K: Ord + Copy, V> ExpiringMap<K, V> {
+    /// Inserts an entry and returns the number of entries evicted.
     pub(crate) fn insert(
         &mut self,
         key: K,
-        ends_at: UnixMillis,
+        expires_at: UnixMillis,
         value: V,
         entries_max: usize,
     ) -> u64 {
         self.remove(key);
         let mut evicted = 0;
         while self.by_key.len() >= entries_max {
-            let Some((_, first)) = self.by_end.pop_first() else {
+            let Some((_, first)) = self.by_expiry.pop_first() else {
                 break;
             };
             self.by_key.remove(&first);
             evicted += 1;
         }
-        self.by_key.insert(key, (ends_at, value));
-        self.by_end.insert((ends_at, key));
+        self.by_key.insert(key, (expires_at, value));
+        self.by_expiry.insert((expires_at, key));
         evicted
     }
 
@@ -74,20 +73,23 @@ impl<K: Ord + Copy, V> Expiring<K, V> {
     pub(crate) fn get(&self, key: K, now: UnixMillis) -> Option<&V> {
         self.by_key
             .get(&key)
-            .filter(|(ends_at, _)| now < *ends_at)
+            .filter(|(expires_at, _)| now < *expires_at)
             .map(|(_, value)| value)
     }
 
     /// Removes an entry and returns its value, even if it has expired.
     pub(crate) fn remove(&mut self, key: K) -> Option<V> {
-        let (ends_at, value) = self.by_key.remove(&key)?;
-        self.by_end.remove(&(ends_at, key));
+        let (expires_at, value) = self.by_key.remove(&key)?;
+        self.by_expiry.remove(&(expires_at, key));
         Some(value)
     }
 
-    /// Removes the entry that has expired first, and returns its value.
+    /// Removes the earliest expired entry and returns its value.
     pub(crate) fn take_expired(&mut self, now: UnixMillis) -> Option<V> {
-        let (_, key) = self.by_end.first().filter(|(ends_at, _)| *ends_at <= now)?;
+        let (_, key) = self
+            .by_expiry
+            .first()
+            .filter(|(expires_at, _)| *expires_at <= now)?;
         self.remove(*key)
     }
 
@@ -100,6 +102,6 @@ impl<K: Ord + Copy, V> Expiring<K, V> {
     pub(crate) fn iter(&self) -> impl Iterator<Item = (&K, UnixMillis, &V)> {
         self.by_key
             .iter()
-            .map(|(key, (ends_at, value))| (key, *ends_at, value))
+            .map(|(key, (expires_at, value))| (key, *expires_at, value))
     }
 }

@@ -2,4 +2,4 @@
 
 pub(crate) mod expiring;
 pub(crate) mod persistent_map;
-pub(crate) mod shares;
+pub(crate) mod quotas;

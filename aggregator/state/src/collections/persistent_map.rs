@@ -1,4 +1,4 @@
-//! An ordered map with cheap copies: copies share all parts that neither of them has changed.
+//! A copy-on-write ordered map. Clones are cheap because they share unmodified parts.
 
 use std::collections::VecDeque;
 use std::fmt;
@@ -9,23 +9,26 @@ use serde::de::{MapAccess, Visitor};
 use serde::ser::SerializeMap as _;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-/// Limit for entries of a part. Larger parts make copying cheaper, but the first change of each
-/// part more expensive.
+/// The maximum number of entries per part. Larger parts make cloning cheaper but the first write to
+/// each part more expensive.
 const PART_MAX: usize = 128;
 
-/// Limit for the number of entries by which a full part grows. Doubling beyond it would leave a
-/// third of the memory unused.
-const GROWTH: usize = 16;
+/// The maximum capacity increment for a part. Doubling past this point would waste a third of the
+/// memory.
+const GROWTH_MAX: usize = 16;
 
-/// An ordered map, divided into parts of neighbouring keys. It is serialised like any other map.
+/// An ordered map, split into parts that each hold a contiguous key range. It serializes like a
+/// regular map.
 #[derive(Debug, Clone)]
 pub(crate) struct PersistentMap<K, V> {
-    /// Each part with a lower bound of its keys, which is above all keys of the previous part.
+    /// Each part is paired with a lower bound for its keys, which is greater than every key in the
+    /// previous part.
     parts: VecDeque<(K, Arc<Part<K, V>>)>,
     len: usize,
 }
 
-/// Neighbouring entries. Keys and values are separate, so a search reads little memory.
+/// A run of adjacent entries. Keys are stored separately from values so that searches touch less
+/// memory.
 #[derive(Debug, Clone)]
 struct Part<K, V> {
     keys: Vec<K>,
@@ -66,11 +69,11 @@ impl<K: Ord + Copy, V: Clone> PersistentMap<K, V> {
         self.parts.front().map(|(_, part)| part.keys[0])
     }
 
-    /// Inserts or replaces a value. Only the part with the key is copied, and only if a clone of
-    /// the map shares that part.
+    /// Inserts or replaces a value. Copies only the affected part, and only if it's shared with a
+    /// clone.
     pub(crate) fn insert(&mut self, key: K, value: V) {
         let index = self.part_index(key);
-        // Only an empty map has no part.
+        // Only an empty map has no parts.
         let Some((lower_bound, part)) = self.parts.get_mut(index) else {
             self.parts.push_back((
                 key,
@@ -90,7 +93,6 @@ impl<K: Ord + Copy, V: Clone> PersistentMap<K, V> {
             Err(at) => {
                 self.len += 1;
 
-                // A full part splits, and returns its upper half.
                 if let Some(upper) = part.insert(at, key, value) {
                     self.parts
                         .insert(index + 1, (upper.keys[0], Arc::new(upper)));
@@ -122,7 +124,7 @@ impl<K: Ord + Copy, V: Clone> PersistentMap<K, V> {
     /// Index of the part that contains the key or would contain it.
     fn part_index(&self, key: K) -> usize {
         self.parts
-            .partition_point(|(low, _)| *low <= key)
+            .partition_point(|(lower_bound, _)| *lower_bound <= key)
             .saturating_sub(1)
     }
 }
@@ -139,7 +141,7 @@ impl<K: Copy, V> Part<K, V> {
     /// Inserts an entry. Returns the upper half if the part had to be split.
     fn insert(&mut self, at: usize, key: K, value: V) -> Option<Self> {
         if self.keys.len() == self.keys.capacity() {
-            let growth = GROWTH.min(self.keys.len());
+            let growth = GROWTH_MAX.min(self.keys.len());
             self.keys.reserve_exact(growth);
             self.values.reserve_exact(growth);
         }
@@ -149,13 +151,13 @@ impl<K: Copy, V> Part<K, V> {
             return None;
         }
 
-        // Split at the end for ascending keys, so that they leave full parts behind.
+        // When appending, split at the end so that ascending keys produce full parts.
         let middle = if at == PART_MAX { at } else { PART_MAX / 2 };
         let upper = Self {
             keys: self.keys.split_off(middle),
             values: self.values.split_off(middle),
         };
-        self.fit();
+        self.shrink_to_fit();
         Some(upper)
     }
 
@@ -163,12 +165,12 @@ impl<K: Copy, V> Part<K, V> {
         self.keys.remove(at);
         let value = self.values.remove(at);
         if self.keys.len() < self.keys.capacity() / 2 {
-            self.fit();
+            self.shrink_to_fit();
         }
         value
     }
 
-    fn fit(&mut self) {
+    fn shrink_to_fit(&mut self) {
         self.keys.shrink_to_fit();
         self.values.shrink_to_fit();
     }
@@ -197,14 +199,14 @@ impl<'de, K: Ord + Copy + Deserialize<'de>, V: Clone + Deserialize<'de>> Deseria
     for PersistentMap<K, V>
 {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        deserializer.deserialize_map(Entries(PhantomData))
+        deserializer.deserialize_map(MapVisitor(PhantomData))
     }
 }
 
-struct Entries<K, V>(PhantomData<(K, V)>);
+struct MapVisitor<K, V>(PhantomData<(K, V)>);
 
 impl<'de, K: Ord + Copy + Deserialize<'de>, V: Clone + Deserialize<'de>> Visitor<'de>
-    for Entries<K, V>
+    for MapVisitor<K, V>
 {
     type Value = PersistentMap<K, V>;
 
@@ -234,7 +236,7 @@ mod tests {
     }
 
     proptest! {
-        /// The map behaves like a `BTreeMap`, and copies keep their content.
+        /// Clones must be unaffected by later changes to the original.
         #[test]
         fn map_and_its_copies_behave_like_a_btree_map(
             steps in prop::collection::vec((0_u8..8, 0_u16..2_000), 1..3_000),
@@ -243,7 +245,7 @@ mod tests {
             let (mut map, mut plain) = (PersistentMap::default(), BTreeMap::new());
             let mut copies = None;
             for (number, (step, key)) in (0_u32..).zip(steps) {
-                // Five of eight steps insert, so that the map grows. The others remove a key,
+                // Five out of eight steps are inserts, so the map grows. The rest remove a key,
                 // remove the first key, or change a value.
                 match step {
                     0..5 => {
@@ -267,8 +269,7 @@ mod tests {
                 }
             }
 
-            // The copy and the final map must have the entries and the encoding of their
-            // `BTreeMap`.
+            // Both the clone and the final map must match their `BTreeMap` in content and encoding.
             for (map, plain) in copies.into_iter().chain([(map, plain)]) {
                 prop_assert_eq!(entries(&map), plain.clone().into_iter().collect::<Vec<_>>());
                 let bytes = postcard::to_stdvec(&map).unwrap();
@@ -279,17 +280,17 @@ mod tests {
     }
 
     #[test]
-    fn copy_shares_unchanged_parts() {
+    fn clone_shares_unchanged_parts() {
         let mut map: PersistentMap<u16, u32> = (0..10_000).map(|key| (key, 0)).collect();
         let copy = map.clone();
         map.insert(77, 1);
         map.remove(5_000);
-        let own = map
+        let unshared = map
             .parts
             .iter()
             .zip(&copy.parts)
             .filter(|((_, part), (_, copied))| !Arc::ptr_eq(part, copied));
-        assert_eq!((own.count(), map.parts.len()), (2, 79));
+        assert_eq!((unshared.count(), map.parts.len()), (2, 79));
         assert_eq!((copy.get(77), copy.get(5_000)), (Some(&0), Some(&0)));
     }
 }

@@ -1,4 +1,4 @@
-//! The JSON document of an archived alert. Archives write it, and searches in ClickHouse read it.
+//! The JSON format for archived alerts, written by archives and read by ClickHouse searches.
 
 use anyhow::{Context as _, anyhow};
 use serde::{Deserialize, Serialize};
@@ -7,7 +7,7 @@ use tiercel_alert::{Alert, ProcessSummary, Text};
 
 use crate::{AlertOutcome, ArchiveAlert, Sender, SenderKind, UnixMillis, rfc3339};
 
-/// The object `tiercel` of an archived alert.
+/// The `tiercel` object in an archived alert.
 #[derive(Debug, Serialize, Deserialize)]
 struct ArchiveEnvelope {
     alert_id: String,
@@ -32,7 +32,7 @@ struct ArchivedSender {
 }
 
 impl ArchiveAlert {
-    /// Returns one line with the keys of Falco and the object `tiercel`.
+    /// Returns a single line of JSON with Falco's keys plus the `tiercel` object.
     pub fn to_json(&self) -> String {
         let envelope = ArchiveEnvelope {
             alert_id: self.alert_id.to_string(),
@@ -52,12 +52,12 @@ impl ArchiveAlert {
         self.alert.to_json_with(&envelope)
     }
 
-    /// Parses the result of [`Self::to_json`]: an alert in the format of Falco, with an additional
-    /// object `tiercel` for what the cluster knows about the alert.
+    /// Parses the output of [`Self::to_json`]: a Falco alert with cluster metadata in an extra
+    /// `tiercel` object.
     pub fn from_json(text: &str) -> anyhow::Result<Self> {
         let document: Value = serde_json::from_str(text)?;
         let envelope = ArchiveEnvelope::deserialize(&document["tiercel"])
-            .context("invalid object `tiercel`")?;
+            .context("invalid `tiercel` object")?;
 
         let received_at = envelope
             .received_at
@@ -79,11 +79,11 @@ impl ArchiveAlert {
             log_offset: envelope.log_offset,
             fingerprint: envelope.fingerprint.parse()?,
             incident: envelope.incident.map(|id| id.parse()).transpose()?,
-            // `seen` counts the first alert of the finding too.
+            // `seen` includes the finding's first alert.
             seen: envelope.duplicates + 1,
             outcome: envelope.outcome,
             sender: Sender {
-                kind: kind.ok_or_else(|| anyhow!("unknown kind of sender"))?,
+                kind: kind.ok_or_else(|| anyhow!("unknown sender kind"))?,
                 name: envelope.sender.name,
             },
             alert: Alert {

@@ -1,7 +1,7 @@
-//! How far each archive has stored the accepted alerts.
+//! Tracks each archive's progress through the accepted alerts.
 //!
-//! The state stores only a cursor for each archive, no queue: the leader reads the alerts from its
-//! history.
+//! The state stores a cursor per archive rather than a queue, because the leader reads the alerts
+//! from its history.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -12,29 +12,29 @@ use tiercel_proto::AlertId;
 
 use crate::{AlertOutcome, ArchiveCursor, Sender, UnixMillis};
 
-/// Limit for archives, including those that are no longer configured. Beyond it, the archive that
-/// is furthest behind is removed.
+/// The maximum number of archives, including any that are no longer configured. At the limit, the
+/// one that's furthest behind is evicted.
 const ARCHIVES_MAX: usize = 256;
 
-/// Limit for one archive's dead letters. Beyond it, the oldest are evicted;
+/// The maximum number of dead letters per archive. The oldest are evicted first, but
 /// [`ArchiveProgress::rejected`] still counts them.
 const DEAD_LETTERS_MAX: usize = 1_000;
 
-/// An accepted alert, for archives.
+/// An accepted alert as sent to archives.
 #[derive(Debug, Clone, PartialEq)]
 pub struct ArchiveAlert {
-    /// ID of the alert, for archives that detect duplicates.
+    /// The alert ID, which archives can use for deduplication.
     pub alert_id: AlertId,
     /// When the cluster accepted it.
     pub received_at: UnixMillis,
-    /// Index of its log entry.
+    /// The index of the Raft log entry that contains the alert.
     pub log_index: u64,
-    /// Index of the alert within this entry.
+    /// The alert's offset within that entry.
     pub log_offset: u32,
     pub fingerprint: Fingerprint,
-    /// The ID of the incident that the alert belongs to, or of a candidate that may become one.
+    /// The ID of the alert's incident or candidate incident.
     pub incident: Option<AlertId>,
-    /// Number of alerts of the finding in its deduplication window, including this one.
+    /// The finding's alert count in its deduplication window, including this alert.
     pub seen: u64,
     pub outcome: AlertOutcome,
     /// Who sent it.
@@ -43,7 +43,7 @@ pub struct ArchiveAlert {
     pub alert: Arc<Alert>,
 }
 
-/// How far one archive has come.
+/// One archive's progress.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ArchiveProgress {
     /// The last alert that was processed.
@@ -58,11 +58,11 @@ pub struct ArchiveProgress {
 /// The result of one batch.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ArchivedBatch {
-    /// Name of the archive.
+    /// The archive name.
     pub receiver: Text,
     /// The cursor from which the batch was read; `None` for the first batch.
     pub after: Option<ArchiveCursor>,
-    /// The last alert of the batch.
+    /// The last alert in the batch.
     pub through: ArchiveCursor,
     /// Alerts that the archive has stored.
     pub archived: u64,
@@ -74,13 +74,12 @@ pub struct ArchivedBatch {
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub struct Archives {
     progress: BTreeMap<Text, ArchiveProgress>,
-    /// The alerts that each archive has rejected, and that were neither resent nor discarded,
-    /// oldest first.
+    /// Each archive's rejected alerts that haven't been resent or discarded, oldest first.
     dead_letters: BTreeMap<Text, Vec<AlertId>>,
 }
 
 impl Archives {
-    /// Returns the progress of an archive; `None` before its first batch.
+    /// Returns an archive's progress, or `None` before its first batch.
     pub fn get(&self, receiver: &str) -> Option<&ArchiveProgress> {
         self.progress.get(receiver)
     }
@@ -89,11 +88,11 @@ impl Archives {
         self.progress.iter()
     }
 
-    /// Advances an archive. A batch that was read from another cursor is ignored: another leader
-    /// has already sent it. Returns the number of evicted dead letters.
+    /// Advances an archive and returns the number of dead letters evicted. Ignores a batch that was
+    /// read from a stale cursor, since another leader already sent it.
     pub(crate) fn advance(&mut self, batch: ArchivedBatch) -> u64 {
-        // The batch has the alerts after the cursor `after`, up to the cursor `through`. For a new
-        // archive, `after` is `None`, which is less than any cursor.
+        // The batch covers `(after, through]`. For a new archive, `after` is `None`, which sorts
+        // before any cursor.
         let before = self.progress.get(&batch.receiver).copied();
         let starts_at_cursor = before.map(|progress| progress.cursor) == batch.after;
         let moves_forward = batch.after < Some(batch.through);
@@ -113,7 +112,7 @@ impl Archives {
             }
         }
 
-        // Alerts are numbered, so the numbers of the cursors show how many the batch has missed.
+        // Alerts are numbered consecutively, so the cursors reveal how many were missed.
         let rejected = batch.rejected.len() as u64;
         let processed = batch.archived + rejected;
         let expected = batch.after.map_or(processed, |after| {
@@ -135,7 +134,8 @@ impl Archives {
         evicted as u64
     }
 
-    /// Iterates over the dead letters as pairs of archive and alert. The history has their content.
+    /// Iterates over dead letters as archive names and alert IDs. The alerts themselves are in the
+    /// history.
     pub fn dead_letters(&self) -> impl Iterator<Item = (&Text, AlertId)> {
         self.dead_letters
             .iter()
@@ -156,7 +156,7 @@ impl Archives {
 }
 
 impl ArchiveProgress {
-    /// Returns the number of accepted alerts that are not archived yet.
+    /// Returns the number of accepted alerts that haven't been archived yet.
     pub fn lag(&self, accepted: u64) -> u64 {
         accepted.saturating_sub(self.cursor.number)
     }
@@ -191,7 +191,7 @@ mod tests {
         let mut archives = Archives::default();
         archives.advance(batch(None, 10, 4));
         archives.advance(batch(Some(10), 20, 10));
-        // The previous leader commits a batch that the next one has already sent again.
+        // The old leader commits a batch that the new leader has already resent.
         archives.advance(batch(Some(10), 15, 5));
         archives.advance(batch(None, 30, 20));
         // Alerts 21 to 27 were removed from the history.
@@ -205,7 +205,7 @@ mod tests {
     }
 
     #[test]
-    fn archive_that_is_furthest_behind_makes_room() {
+    fn evicts_archive_with_most_lag() {
         let mut archives = Archives::default();
         for number in 1..=300 {
             archives.advance(ArchivedBatch {

@@ -1,4 +1,4 @@
-//! Attempts to deliver a notification: who makes them, and how they end.
+//! Delivery attempt owners and results.
 
 use std::fmt;
 
@@ -7,21 +7,22 @@ use tiercel_alert::Text;
 
 use crate::{NotificationId, UnixMillis};
 
-/// The holder of a claim: one process that leads in one term. A restarted member may still lead in
-/// the same term, but its new process does not know which notifications the old one sent.
+/// The holder of a claim: a specific leader process in a specific term. A member can restart and
+/// still be the leader in the same term, but the new process doesn't know which notifications the
+/// old one sent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Owner {
-    /// Term of the leader.
+    /// The leader's term.
     pub term: u64,
-    /// Node ID of the leader.
-    pub node: u64,
-    /// Random number of the process.
+    /// The leader's member ID.
+    pub member_id: u64,
+    /// A random ID for the leader's process.
     pub run: u64,
 }
 
 impl fmt::Display for Owner {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(formatter, "node {} in term {}", self.node, self.term)
+        write!(formatter, "member {} in term {}", self.member_id, self.term)
     }
 }
 
@@ -29,7 +30,7 @@ impl fmt::Display for Owner {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Completion {
     pub id: NotificationId,
-    /// Number of the attempt.
+    /// The attempt number.
     pub attempt: u32,
     pub result: AttemptResult,
 }
@@ -39,34 +40,32 @@ pub struct Completion {
 pub enum AttemptResult {
     /// The receiver accepted the notification.
     Delivered {
-        /// How the receiver identifies the message, if it can update it.
+        /// The receiver's ID for the message, if it supports updates.
         reference: Option<Text>,
     },
-    /// The receiver rejected the notification, but accepted its [minimal
-    /// form](crate::Notification::minimal). The whole notification becomes a dead letter.
+    /// The receiver rejected the notification but accepted its [minimal
+    /// form](crate::Notification::minimal). The full notification is dead-lettered.
     DeliveredMinimal {
-        /// How the receiver identifies the minimal message, if it can update it.
+        /// The receiver's ID for the minimal message, if it supports updates.
         reference: Option<Text>,
-        /// Description of the rejection.
+        /// Why the full notification was rejected.
         error: Text,
     },
     /// The attempt failed and will be retried.
     Retry {
-        /// Earliest time of the next attempt.
+        /// The earliest time to retry.
         due: UnixMillis,
         /// Whether the receiver may have accepted the notification anyway, for example after a
         /// timeout.
         may_have_arrived: bool,
-        /// Whether the receiver has rejected the notification, which may be the receiver's fault.
+        /// Whether the receiver rejected the notification, possibly due to a problem on its end.
         was_rejected: bool,
-        /// Description of the failure.
         error: Text,
     },
-    /// The notification failed for good.
+    /// The notification failed permanently.
     Failed {
-        /// Reason, as a label for metrics.
+        /// Used as a metric label.
         reason: FailureReason,
-        /// Description of the failure.
         error: Text,
     },
 }
@@ -89,10 +88,9 @@ pub enum AttemptResult {
 pub enum FailureReason {
     /// The receiver rejected the notification permanently.
     Rejected,
-    /// The notification was not delivered within the time limit for retries.
+    /// The notification wasn't delivered before the retry deadline.
     Expired,
-    /// The notification was pending in the backup from which the cluster was restored, so it may
-    /// have been delivered since.
+    /// The notification was pending in a restored backup, so it may already have been delivered.
     Restored,
     /// The result of an attempt is unknown, and the receiver uses at-most-once delivery.
     ResultUnknown,
@@ -106,7 +104,7 @@ impl FailureReason {
         Self::ResultUnknown,
     ];
 
-    /// Name in logs and metrics.
+    /// Returns the name used in logs and metrics.
     pub fn name(self) -> &'static str {
         self.into()
     }

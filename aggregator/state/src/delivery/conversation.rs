@@ -1,16 +1,16 @@
-//! A conversation: what one receiver is told about one subject, and when.
+//! A conversation tracks and schedules one receiver's notifications about one subject.
 //!
-//! The subject decides which findings share notifications:
+//! The subject determines which findings share a notification:
 //!
-//! | receiver or route | subject | first finding | further findings |
+//! | Receiver or route | Subject | First finding | Later findings |
 //! |---|---|---|---|
-//! | people | the incident group | a message, at once | replies to that message |
-//! | programs | the same activity on any resource | a message, at once | further messages |
-//! | a route with `group_by` | the group | waits for `group_wait` | further messages |
-//! | above a rate limit | the rule | waits for `summary_interval` | further messages |
+//! | People | Incident group | Sent immediately | Replies to the first message |
+//! | Integrations | Same activity on any resource | Sent immediately | New messages |
+//! | Route with `group_by` | Group | Waits for `group_wait` | New messages |
+//! | Over a rate limit | Rule | Waits for `summary_interval` | New messages |
 //!
-//! The functions here only decide. They compare what a receiver was told with what is true now, and
-//! `apply/` carries out their result.
+//! The functions here have no side effects. They compare what a receiver was sent with the current
+//! state, and `apply/` acts on the result.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -21,7 +21,7 @@ use tiercel_proto::AlertId;
 
 use super::digest::{Digest, DigestEntry};
 use super::outbox::Purpose;
-use crate::keys::hash_texts;
+use crate::keys::hash_strings;
 use crate::triage::incidents::Incidents;
 use crate::{
     Audience, GroupKey, Grouping, Incident, IncidentStatus, MessageKey, NotificationId, Policy,
@@ -30,32 +30,32 @@ use crate::{
 
 const HOUR_MS: u64 = 3_600_000;
 
-/// How long further findings wait for each other. Most attacks are scripts that take a few seconds,
-/// and a rollout or a worm reaches many hosts within seconds.
+/// How long to batch follow-up findings. Most attacks are scripts that run for a few seconds, and a
+/// rollout or worm reaches many hosts within seconds.
 const WAIT_MS: u64 = 30_000;
-/// Minimum time between notifications about further findings: the default of `group_interval`.
+/// The minimum time between follow-up notifications. Matches the default `group_interval`.
 const INTERVAL_MS: u64 = 300_000;
-/// Time until a reply may contain the same finding again: the default of `repeat_interval`.
+/// How long before a reply can repeat a finding. Matches the default `repeat_interval`.
 const REPLY_REPEAT_MS: u64 = 4 * HOUR_MS;
-/// After this time without a finding, people get a new message instead of a reply.
+/// After this long without a finding, human-facing receivers get a new message instead of a reply.
 const INCIDENT_GROUP_QUIET_MS: u64 = HOUR_MS;
-/// A message is continued for at most this long, because it is far up in its channel by then.
-const CONTINUED_MS_MAX: u64 = 24 * HOUR_MS;
+/// The age at which a message stops getting follow-ups, because it has scrolled out of view.
+const THREAD_AGE_MS_MAX: u64 = 24 * HOUR_MS;
 
-/// What a conversation is about, with the timers for its findings.
+/// A conversation's topic and timing settings.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Subject {
     pub(crate) key: SubjectKey,
     pub(crate) audience: Audience,
-    /// The labels that a notification with several findings shows.
+    /// The labels to show in a notification with multiple findings.
     pub(crate) labels: Vec<(Text, Text)>,
-    /// How long the first waiting finding waits for others.
+    /// How long the first finding in a batch waits for others.
     wait_ms: u64,
-    /// Minimum time between two notifications with findings that have waited.
+    /// The minimum time between batched notifications.
     interval_ms: u64,
-    /// Time until a finding that has waited may be sent again.
+    /// How long before a batched finding can be sent again.
     pub(crate) repeat_ms: u64,
-    /// The conversation begins anew after this time without a finding.
+    /// The conversation resets after this long without a finding.
     quiet_ms: u64,
     /// The deduplication window.
     window_ms: u64,
@@ -66,14 +66,14 @@ pub(crate) enum SubjectKey {
     IncidentGroup(IncidentGroupKey),
     Activity(SpreadKey),
     Group(GroupKey),
-    /// The name of a rule that is above its rate limit.
+    /// The name of a rule that exceeded its rate limit.
     Limit(Text),
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Conversation {
     pub(crate) subject: Arc<Subject>,
-    /// The sender of the first finding, whose share the conversation counts against.
+    /// The sender of the first finding. The conversation counts against its quota.
     pub(crate) owner: Sender,
     /// The findings for the next notification, and when it is due.
     pub(crate) waiting: Option<Digest>,
@@ -82,55 +82,55 @@ pub(crate) struct Conversation {
     pub(crate) sent_at: Option<UnixMillis>,
     /// When the last finding arrived.
     pub(crate) active_at: UnixMillis,
-    /// The message that further findings continue.
+    /// The message that later findings follow up on.
     pub(crate) lead: Option<MessageKey>,
-    /// The last notification with findings. Waiting findings are not sent before it is delivered.
-    /// So a reply never overtakes its first message, and a receiver that is down has one pending
-    /// notification for each subject.
+    /// The most recent notification with findings. Waiting findings are held until it's delivered,
+    /// so a reply never arrives before its parent, and an unavailable receiver has only one pending
+    /// notification per subject.
     pub(crate) last: Option<NotificationId>,
 }
 
-/// A message at a receiver, with all replies to it. A pager calls it an incident.
+/// A posted message and its replies. Paging services call this an incident.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Message {
     pub(crate) subject: Arc<Subject>,
-    /// The sender whose share the message counts against.
+    /// The sender whose quota the message counts against.
     pub(crate) owner: Sender,
-    /// The findings that the message itself shows, without its replies.
+    /// The findings in the message itself, excluding replies.
     pub(crate) digest: Arc<Digest>,
-    /// The incidents of the message and of its delivered replies.
+    /// The incidents covered by the message and its delivered replies.
     pub(crate) incidents: BTreeSet<AlertId>,
-    /// The rules that the message and its replies have named to the receiver.
+    /// The rules listed in the message and its replies.
     pub(crate) rules: BTreeSet<Text>,
     /// The notification that posts the message, and when it was created.
     pub(crate) post: NotificationId,
     pub(crate) posted_at: UnixMillis,
     pub(crate) is_delivered: bool,
-    /// How the receiver identifies the message, if it can update it. The reference is empty if the
-    /// receiver identifies messages by their key, as pagers do.
+    /// The receiver's ID for the message, if it supports updates. Empty if the receiver identifies
+    /// messages by key, as pagers do.
     pub(crate) reference: Option<Text>,
-    /// Whether one of the incidents of the message has been decided or has expired. After that, a
-    /// reply might go unnoticed, so a further finding may need a new message.
+    /// Whether any of the message's incidents has been triaged or has expired. A reply might go
+    /// unnoticed after that, so a new finding may need a new message.
     pub(crate) is_decided: bool,
 
-    /// The status that the receiver was told last.
+    /// The status last sent to the receiver.
     pub(crate) status: IncidentStatus,
-    /// For a message about one finding: the number of its first alert in that finding, and the
-    /// number of the last alert that the receiver was told of.
+    /// For a single-finding message, the positions within the finding of the first and last alerts
+    /// reported to the receiver.
     pub(crate) first_number: u64,
     pub(crate) last_number: u64,
 }
 
-/// How a message has to change.
+/// The kind of update that a message needs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Update {
     Status,
-    /// Its finding has had duplicates.
+    /// The finding has new duplicates.
     Count,
 }
 
 impl Subject {
-    /// Returns the subject under which a receiver gets a finding.
+    /// Returns the subject for sending a finding to `target`.
     pub(crate) fn for_target(
         target: &Target,
         incident_group: IncidentGroupKey,
@@ -140,7 +140,7 @@ impl Subject {
         match (&target.group, target.audience) {
             (Some(grouping), audience) => Self::group(grouping, audience, policy),
             (None, Audience::People) => Self::incident_group(incident_group, policy),
-            (None, Audience::Programs) => Self::activity(entry, policy.dedup_window_ms),
+            (None, Audience::Integrations) => Self::activity(entry, policy.dedup_window_ms),
         }
     }
 
@@ -160,7 +160,7 @@ impl Subject {
     pub(crate) fn activity(entry: &DigestEntry, window_ms: u64) -> Self {
         Self {
             key: SubjectKey::Activity(entry.spread_key),
-            audience: Audience::Programs,
+            audience: Audience::Integrations,
             labels: vec![("rule".into(), entry.rule.clone())],
             wait_ms: WAIT_MS,
             interval_ms: INTERVAL_MS,
@@ -183,10 +183,10 @@ impl Subject {
         }
     }
 
-    pub(crate) fn limit(rule: Text, policy: &Policy) -> Self {
+    pub(crate) fn rate_limit(rule: Text, policy: &Policy) -> Self {
         Self {
             key: SubjectKey::Limit(rule),
-            audience: Audience::Programs,
+            audience: Audience::Integrations,
             labels: Vec::new(),
             wait_ms: policy.summary_interval_ms,
             interval_ms: 0,
@@ -198,16 +198,16 @@ impl Subject {
 
     /// Returns the key for a new message with these findings.
     ///
-    /// A pager wakes somebody for each new key. So each message about an incident group has a key of its own.
-    /// Other messages keep their key as long as they only repeat the same findings of the same
-    /// incidents, with the same priority.
+    /// Every new key pages someone, so each message about an incident group gets a unique key.
+    /// Other messages reuse their key as long as the findings, incidents and priority are
+    /// unchanged.
     pub(crate) fn message_key(&self, digest: &Digest) -> MessageKey {
         let (seed, is_repeatable) = match &self.key {
-            SubjectKey::Limit(rule) => return MessageKey(hash_texts(0, [&**rule])),
+            SubjectKey::Limit(rule) => return MessageKey(hash_strings(0, [&**rule])),
             SubjectKey::IncidentGroup(IncidentGroupKey(key)) => (*key, false),
-            // Findings that are only counted may be new.
+            // Findings that are counted but not listed could be new.
             SubjectKey::Activity(SpreadKey(key)) | SubjectKey::Group(GroupKey(key)) => {
-                (*key, digest.unnamed() == 0)
+                (*key, digest.unnamed_count() == 0)
             }
         };
 
@@ -219,7 +219,7 @@ impl Subject {
         if !is_repeatable {
             parts.insert(digest.until.to_string());
         }
-        MessageKey(hash_texts(seed, parts.iter().map(String::as_str)))
+        MessageKey(hash_strings(seed, parts.iter().map(String::as_str)))
     }
 }
 
@@ -237,19 +237,19 @@ impl Conversation {
         }
     }
 
-    /// Returns whether the next finding would begin the conversation anew.
+    /// Returns whether the next finding would restart the conversation.
     pub(crate) fn is_quiet(&self, now: UnixMillis) -> bool {
         self.waiting.is_none() && now.since_ms(self.active_at) >= self.subject.quiet_ms
     }
 
-    /// Returns when a notification is due whose first finding begins to wait now.
+    /// Returns the due time for a batch that starts now.
     pub(crate) fn due_after(&self, now: UnixMillis) -> UnixMillis {
         self.interval_end(now)
             .unwrap_or(now.plus_ms(self.subject.wait_ms))
     }
 
-    /// Returns whether the conversation has nothing that would change a later notification.
-    pub(crate) fn is_over(&self, now: UnixMillis) -> bool {
+    /// Returns whether the conversation can no longer affect future notifications.
+    pub(crate) fn is_obsolete(&self, now: UnixMillis) -> bool {
         self.is_quiet(now) && self.interval_end(now).is_none()
     }
 
@@ -259,14 +259,14 @@ impl Conversation {
     }
 }
 
-/// What a receiver knows about a subject, and what is true now.
+/// A read-only view of a conversation and the current incidents.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct ConversationView<'a> {
     pub(crate) subject: &'a SubjectKey,
-    /// The message that further findings continue, if it has reached the receiver or will.
+    /// The message that later findings follow up on, if it's delivered or pending.
     pub(crate) lead: Option<(MessageKey, &'a Message)>,
-    /// Whether the conversation [is quiet](Conversation::is_quiet). It has a lead then only because
-    /// its last notification is still pending.
+    /// Whether the conversation [is quiet](Conversation::is_quiet). A quiet conversation has a lead
+    /// only while its last notification is pending.
     pub(crate) is_quiet: bool,
     pub(crate) incidents: &'a Incidents,
     pub(crate) now: UnixMillis,
@@ -291,7 +291,8 @@ impl ConversationView<'_> {
         }
     }
 
-    /// Returns whether the findings post, repeat or reply to a message, and that message's key.
+    /// Decides whether to send the findings as a new message, a repeat or a reply. Also returns the
+    /// message's key.
     pub(crate) fn choose_message<'a>(
         &self,
         subject: &Subject,
@@ -324,7 +325,7 @@ impl ConversationView<'_> {
         }
     }
 
-    /// Returns whether a finding needs a message of its own, because a reply wakes nobody.
+    /// Returns whether a finding needs its own message, since replies don't page anyone.
     fn needs_new_message(&self, lead: &Message, incident: AlertId, priority: Priority) -> bool {
         if priority.is_above(lead.digest.priority) || lead.is_old(self.now) {
             return true;
@@ -334,18 +335,18 @@ impl ConversationView<'_> {
             return false;
         };
 
-        // Whoever has decided about the message has not seen this finding. A reply is enough only
-        // for a lesser finding of an incident that this person is already working on. The finding
-        // must be lesser within that incident too, since the message may owe its priority to another.
-        let is_lesser =
+        // The person who triaged the message hasn't seen this finding. A reply is enough only for a
+        // less severe finding in an incident that they're already handling. Compare against the
+        // incident's priority too, since the message's priority may come from a different incident.
+        let is_less_severe =
             lead.digest.priority.is_above(priority) && incident.priority.is_above(priority);
-        let is_news = !is_lesser || !lead.incidents.contains(&incident.id);
-        lead.is_decided && incident.status == IncidentStatus::Open && is_news
+        let needs_attention = !is_less_severe || !lead.incidents.contains(&incident.id);
+        lead.is_decided && incident.status == IncidentStatus::Open && needs_attention
     }
 }
 
 impl Message {
-    /// Creates a message that the notification `post` is going to post.
+    /// Creates a message to be posted by the `post` notification.
     pub(crate) fn new(
         subject: Arc<Subject>,
         owner: Sender,
@@ -371,7 +372,7 @@ impl Message {
         }
     }
 
-    /// Returns whether the entry is a further alert of the only finding that the message shows.
+    /// Returns whether `entry` repeats the message's only finding.
     fn is_repeated_by(&self, entry: &DigestEntry, now: UnixMillis) -> bool {
         let is_same = self
             .digest
@@ -381,22 +382,22 @@ impl Message {
     }
 
     fn is_old(&self, now: UnixMillis) -> bool {
-        now.since_ms(self.posted_at) >= CONTINUED_MS_MAX
+        now.since_ms(self.posted_at) >= THREAD_AGE_MS_MAX
     }
 
-    /// Returns the incident whose status the message has to show: the one that needs the most
-    /// attention, and of several the one that changed last.
-    pub(crate) fn deciding_incident<'a>(&self, incidents: &'a Incidents) -> Option<&'a Incident> {
-        let known = self.incidents.iter().filter_map(|id| incidents.get(*id));
-        let deciding = known.min_by_key(|incident| {
+    /// Returns the incident that determines the message's status: the one that needs the most
+    /// attention, with ties going to the most recently changed.
+    pub(crate) fn primary_incident<'a>(&self, incidents: &'a Incidents) -> Option<&'a Incident> {
+        let candidates = self.incidents.iter().filter_map(|id| incidents.get(*id));
+        let primary = candidates.min_by_key(|incident| {
             let changed_at = incident.last_status_change().map(|entry| entry.at);
             (incident.status, std::cmp::Reverse(changed_at))
         })?;
-        Some(deciding)
+        Some(primary)
     }
 
-    /// Returns the number of alerts that the only finding of the message has by now.
-    pub(crate) fn alerts_now(&self, incidents: &Incidents) -> u64 {
+    /// Returns the current alert count for the message's only finding.
+    pub(crate) fn current_alert_count(&self, incidents: &Incidents) -> u64 {
         let finding = self
             .digest
             .single()
@@ -404,26 +405,27 @@ impl Message {
         finding.map_or(self.last_number, |finding| finding.alerts)
     }
 
-    /// Returns whether the receiver shows a text that can be edited, unlike a pager.
-    pub(crate) fn has_text(&self) -> bool {
+    /// Returns whether the message has editable text. Pager messages don't.
+    pub(crate) fn is_editable(&self) -> bool {
         self.reference
             .as_ref()
             .is_some_and(|reference| !reference.is_empty())
     }
 
-    /// Returns how long after a notification the count in the message is checked. A finding that
-    /// goes on has been repeated by then, which corrects the count too.
-    pub(crate) fn recount_after_ms(&self) -> u64 {
+    /// Returns how long to wait after a notification before checking its alert count. An ongoing
+    /// finding will have been resent by then, which also refreshes the count.
+    pub(crate) fn recount_delay_ms(&self) -> u64 {
         self.subject.window_ms.saturating_mul(2)
     }
 
-    /// Compares what the receiver was told with what is true now.
-    pub(crate) fn update(&self, incidents: &Incidents) -> Option<Update> {
+    /// Returns the update that's needed to bring the receiver in line with the current state, if
+    /// any.
+    pub(crate) fn needed_update(&self, incidents: &Incidents) -> Option<Update> {
         self.reference.as_ref()?;
 
-        if self.deciding_incident(incidents)?.status != self.status {
+        if self.primary_incident(incidents)?.status != self.status {
             Some(Update::Status)
-        } else if self.has_text() && self.alerts_now(incidents) > self.last_number {
+        } else if self.is_editable() && self.current_alert_count(incidents) > self.last_number {
             Some(Update::Count)
         } else {
             None

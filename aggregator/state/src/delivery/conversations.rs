@@ -1,8 +1,8 @@
-//! The table of conversations and messages, with its timers and the shares of the senders.
+//! The table of conversations and messages, including timers and sender quotas.
 //!
-//! Each receiver has shares of its own, so that a receiver that is down takes no room from others.
-//! Findings are charged when they are added. They leave the table in many ways, so nothing is
-//! released then. Instead, [`Conversations::sweep`] counts everything anew.
+//! Quotas are per receiver, so an unavailable receiver can't starve the others. Findings are
+//! charged when they're added but not released on removal, because they can be removed in many
+//! ways. Instead, [`Conversations::sweep`] recomputes usage from scratch.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,51 +12,51 @@ use tiercel_alert::Text;
 use super::conversation::{Conversation, Message, SubjectKey};
 use super::digest::REFERENCE_BYTES;
 use super::outbox::Outbox;
-use crate::collections::shares::{ShareLimits, Shares};
+use crate::collections::quotas::{QuotaLimits, Quotas};
 use crate::triage::incidents::Incidents;
 use crate::{MessageKey, Sender, UnixMillis};
 
-/// Limits for the conversations, messages and pending notifications of one receiver, in bytes. One
-/// sender can have about 4,000 pending notifications. Beyond its share, the receiver gets summaries
-/// of its alerts, for example after hours of downtime.
-const LIMITS: ShareLimits = ShareLimits {
+/// Byte limits for one receiver's conversations, messages and pending notifications. They allow
+/// about 4,000 pending notifications per sender. Once a sender exceeds its quota, for example after
+/// hours of receiver downtime, its alerts are summarized.
+const LIMITS: QuotaLimits = QuotaLimits {
     pool: 64 << 20,
     sender: 16 << 20,
 };
 
-/// What a conversation, a message or a notification takes of a share without its findings.
+/// The quota cost of a conversation, message or notification, excluding its findings.
 pub(crate) const RECORD_BYTES: usize = 700;
 
-/// Limit for the rules of which a receiver gets separate rate-limit summaries at one time.
+/// The maximum number of rules per receiver that can have their own rate-limit summary at a time.
 pub(crate) const LIMIT_SUBJECTS_MAX: usize = 1_000;
 
-/// Time between two sweeps, and the same while a sender has no room.
+/// The normal sweep interval, and the shorter one used while a sender is over quota.
 const SWEEP_INTERVAL_MS: u64 = 60_000;
-const EARLY_SWEEP_INTERVAL_MS: u64 = 1_000;
+const URGENT_SWEEP_INTERVAL_MS: u64 = 1_000;
 
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub(crate) struct Conversations {
     by_receiver: BTreeMap<Text, Receiver>,
-    /// A timer is never taken back. One that has become obsolete has no effect when it is due.
+    /// Timers are never canceled. A stale timer is a no-op when it fires.
     timers: BTreeSet<(UnixMillis, Text, Timer)>,
     swept_at: UnixMillis,
 }
 
-/// Everything that one receiver has been told, and is going to be told.
+/// One receiver's conversations and messages.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub(crate) struct Receiver {
     pub(crate) conversations: BTreeMap<SubjectKey, Conversation>,
     pub(crate) messages: BTreeMap<MessageKey, Message>,
-    pub(crate) shares: Shares,
-    /// The number of conversations about rate limits.
+    pub(crate) quotas: Quotas,
+    /// The number of rate-limit conversations.
     pub(crate) limit_subjects: usize,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) enum Timer {
-    /// The waiting findings of a conversation are due.
+    /// A conversation's waiting findings are due.
     Send(SubjectKey),
-    /// The number of alerts in a message may be outdated.
+    /// A message's alert count may be stale.
     Recount(MessageKey),
 }
 
@@ -111,11 +111,11 @@ impl Conversations {
     /// Returns whether the sender may add a finding for the receiver.
     pub(crate) fn has_room(&self, receiver: &Text, sender: &Sender) -> bool {
         self.receiver(receiver)
-            .is_none_or(|receiver| receiver.shares.has_room(sender, LIMITS))
+            .is_none_or(|receiver| receiver.quotas.has_room(sender, LIMITS))
     }
 
-    /// Returns whether the receiver can get a rate-limit summary for this rule alone.
-    pub(crate) fn has_room_for_limit(&self, receiver: &Text, subject: &SubjectKey) -> bool {
+    /// Returns whether this rule can have its own rate-limit summary for the receiver.
+    pub(crate) fn has_room_for_summary(&self, receiver: &Text, subject: &SubjectKey) -> bool {
         self.receiver(receiver).is_none_or(|receiver| {
             receiver.limit_subjects < LIMIT_SUBJECTS_MAX
                 || receiver.conversations.contains_key(subject)
@@ -137,7 +137,7 @@ impl Conversations {
         Some((receiver, timer))
     }
 
-    /// Moves the times after `now` back to it, and makes all timers due.
+    /// Clamps future timestamps to `now` and makes all timers due.
     pub(crate) fn set_clock_back(&mut self, now: UnixMillis) {
         self.swept_at = now;
         let timers = std::mem::take(&mut self.timers).into_iter();
@@ -157,33 +157,33 @@ impl Conversations {
         }
     }
 
-    /// Returns whether it is time for a sweep. `is_urgent` says that a sender has no room.
+    /// Returns whether a sweep is due. `is_urgent` means that a sender is over quota.
     pub(crate) fn is_sweep_due(&self, now: UnixMillis, is_urgent: bool) -> bool {
         let interval_ms = if is_urgent {
-            EARLY_SWEEP_INTERVAL_MS
+            URGENT_SWEEP_INTERVAL_MS
         } else {
             SWEEP_INTERVAL_MS
         };
         now.since_ms(self.swept_at) >= interval_ms
     }
 
-    /// Removes the conversations and messages that are no longer needed, and counts the shares anew.
-    /// Returns how many messages were evicted, although they could still have been updated.
+    /// Removes obsolete conversations and messages, and recomputes quota usage. Returns the number
+    /// of messages that were evicted while still updatable.
     pub(crate) fn sweep(&mut self, outbox: &Outbox, incidents: &Incidents, now: UnixMillis) -> u64 {
         self.swept_at = now;
 
         for (name, receiver) in &mut self.by_receiver {
             receiver.remove_obsolete(name, outbox, incidents, now);
-            receiver.recount();
+            receiver.recompute_usage();
         }
         self.by_receiver.retain(|_, receiver| {
             !receiver.conversations.is_empty() || !receiver.messages.is_empty()
         });
 
-        for (_, row) in outbox.iter() {
-            if let Some(receiver) = self.by_receiver.get_mut(&row.receiver) {
-                receiver.shares.charge(&row.owner, RECORD_BYTES);
-                row.digest.charge_to(&mut receiver.shares, &row.owner);
+        for (_, entry) in outbox.iter() {
+            if let Some(receiver) = self.by_receiver.get_mut(&entry.receiver) {
+                receiver.quotas.charge(&entry.owner, RECORD_BYTES);
+                entry.digest.charge_to(&mut receiver.quotas, &entry.owner);
             }
         }
 
@@ -204,7 +204,7 @@ impl Receiver {
     ) {
         self.conversations.retain(|_, conversation| {
             let is_pending = conversation.last.is_some_and(|id| outbox.get(id).is_some());
-            is_pending || !conversation.is_over(now)
+            is_pending || !conversation.is_obsolete(now)
         });
 
         let conversations = &self.conversations;
@@ -217,43 +217,45 @@ impl Receiver {
                     .incidents
                     .iter()
                     .any(|id| incidents.get(*id).is_some());
-            can_change || is_lead || outbox.has_rows_about(name, *key)
+            can_change || is_lead || outbox.has_entries_for(name, *key)
         });
     }
 
-    fn recount(&mut self) {
-        self.shares = Shares::default();
+    fn recompute_usage(&mut self) {
+        self.quotas = Quotas::default();
         self.limit_subjects = 0;
 
         for (subject, conversation) in &self.conversations {
             self.limit_subjects += usize::from(matches!(subject, SubjectKey::Limit(_)));
-            self.shares.charge(&conversation.owner, RECORD_BYTES);
+            self.quotas.charge(&conversation.owner, RECORD_BYTES);
             if let Some(waiting) = &conversation.waiting {
-                waiting.charge_to(&mut self.shares, &conversation.owner);
+                waiting.charge_to(&mut self.quotas, &conversation.owner);
             }
         }
         for message in self.messages.values() {
-            self.shares.charge(&message.owner, message_bytes(message));
+            self.quotas.charge(&message.owner, message_bytes(message));
         }
     }
 
-    /// Evicts delivered messages of crowded senders: first the closed ones, and of each the oldest.
-    /// A message stays while it follows an incident of another sender that is not closed. Returns
-    /// the number of evicted messages that were not closed and had a `reference` for updates.
+    /// Evicts delivered messages from senders that are low on quota, closed messages first and then
+    /// oldest first. Keeps open messages that cover another sender's incident. Returns the number
+    /// of evicted messages that were still open and updatable.
     fn evict_messages(&mut self, name: &Text, outbox: &Outbox, incidents: &Incidents) -> u64 {
-        let concerns_others = |message: &Message| {
-            let mut followed = message.incidents.iter().filter_map(|id| incidents.get(*id));
+        let involves_other_senders = |message: &Message| {
+            let mut covered = message.incidents.iter().filter_map(|id| incidents.get(*id));
             !message.status.is_closed()
-                && followed.any(|it| it.has_several_senders() || it.sender != message.owner)
+                && covered.any(|incident| {
+                    incident.has_several_senders() || incident.sender != message.owner
+                })
         };
 
         let mut candidates: Vec<(bool, UnixMillis, MessageKey)> = self
             .messages
             .iter()
             .filter(|(key, message)| {
-                self.shares.is_crowded(&message.owner, LIMITS)
-                    && !outbox.has_rows_about(name, **key)
-                    && !concerns_others(message)
+                self.quotas.is_near_quota(&message.owner, LIMITS)
+                    && !outbox.has_entries_for(name, **key)
+                    && !involves_other_senders(message)
             })
             .map(|(key, message)| (!message.status.is_closed(), message.posted_at, *key))
             .collect();
@@ -262,9 +264,9 @@ impl Receiver {
         let mut evicted = 0;
         for (is_open, _, key) in candidates {
             let message = &self.messages[&key];
-            if self.shares.is_crowded(&message.owner, LIMITS) {
+            if self.quotas.is_near_quota(&message.owner, LIMITS) {
                 evicted += u64::from(is_open && message.reference.is_some());
-                self.shares.release(&message.owner, message_bytes(message));
+                self.quotas.release(&message.owner, message_bytes(message));
                 self.messages.remove(&key);
             }
         }
@@ -272,8 +274,8 @@ impl Receiver {
     }
 }
 
-/// Returns what a message takes of the share of its owner. A message that is not delivered yet has
-/// the same digest as its notification, which is charged for it.
+/// Returns a message's quota cost. An undelivered message shares its digest with its notification,
+/// which is charged for the digest instead.
 fn message_bytes(message: &Message) -> usize {
     let digest = if message.is_delivered {
         message.digest.bytes()

@@ -9,16 +9,17 @@ use tiercel_alert::Text;
 use super::outbox::OutboxEntry;
 use crate::{FailureReason, NotificationId, Sender, UnixMillis};
 
-/// Limit for dead letters. Beyond it, the sender whose letters take the most room loses its oldest.
+/// Maximum number of dead letters. Past this limit, the sender using the most space loses its
+/// oldest dead letter.
 pub(crate) const LETTERS_MAX: usize = 1_000;
-/// Limit for the alerts in them, in bytes.
+/// Maximum total size of the alerts in dead letters.
 const BYTES_MAX: usize = 16 << 20;
 
-/// Dead letters by notification ID, and so by age.
+/// Dead letters ordered by notification ID, oldest first.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub(crate) struct DeadLetters {
     by_id: BTreeMap<NotificationId, DeadLetter>,
-    /// Number and size of the letters that count toward the limits.
+    /// Number and size of the dead letters that count toward the limits.
     evictable_len: usize,
     evictable_bytes: usize,
 }
@@ -26,26 +27,26 @@ pub(crate) struct DeadLetters {
 /// A failed notification.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct DeadLetter {
-    pub(crate) row: OutboxEntry,
+    pub(crate) entry: OutboxEntry,
     pub(crate) reason: FailureReason,
     pub(crate) error: Text,
     pub(crate) at: UnixMillis,
 }
 
 impl DeadLetter {
-    /// A restore dead-letters the whole outbox, which has larger limits of its own. Those letters
-    /// stay until an operator resends or discards them.
+    /// A restore dead-letters the whole outbox, which has its own, larger limits. Those dead
+    /// letters are kept until an operator resends or discards them.
     fn is_evictable(&self) -> bool {
         self.reason != FailureReason::Restored
     }
 }
 
 impl DeadLetters {
-    /// Adds a dead letter and returns how many others were evicted for it.
-    pub(crate) fn keep(&mut self, id: NotificationId, letter: DeadLetter) -> u64 {
+    /// Adds a dead letter and returns how many were evicted to make room.
+    pub(crate) fn insert(&mut self, id: NotificationId, letter: DeadLetter) -> u64 {
         if letter.is_evictable() {
             self.evictable_len += 1;
-            self.evictable_bytes += letter.row.digest.bytes();
+            self.evictable_bytes += letter.entry.digest.bytes();
         }
         self.by_id.insert(id, letter);
 
@@ -53,7 +54,7 @@ impl DeadLetters {
         while self.evictable_len > LETTERS_MAX
             || (self.evictable_bytes > BYTES_MAX && self.evictable_len > 1)
         {
-            let Some(id) = self.oldest_of_largest_sender() else {
+            let Some(id) = self.eviction_candidate() else {
                 break;
             };
             self.take(id);
@@ -62,15 +63,15 @@ impl DeadLetters {
         evicted
     }
 
-    fn oldest_of_largest_sender(&self) -> Option<NotificationId> {
+    fn eviction_candidate(&self) -> Option<NotificationId> {
         let mut by_sender: BTreeMap<&Sender, (usize, NotificationId)> = BTreeMap::new();
         for (id, letter) in self.iter().filter(|(_, letter)| letter.is_evictable()) {
-            let (bytes, _) = by_sender.entry(&letter.row.owner).or_insert((0, id));
-            *bytes += letter.row.digest.bytes();
+            let (bytes, _) = by_sender.entry(&letter.entry.owner).or_insert((0, id));
+            *bytes += letter.entry.digest.bytes();
         }
 
-        let largest = by_sender.into_values();
-        let (_, oldest) = largest.max_by_key(|(bytes, oldest)| (*bytes, Reverse(*oldest)))?;
+        let usage = by_sender.into_values();
+        let (_, oldest) = usage.max_by_key(|(bytes, oldest)| (*bytes, Reverse(*oldest)))?;
         Some(oldest)
     }
 
@@ -79,9 +80,9 @@ impl DeadLetters {
         let letter = self.by_id.remove(&id)?;
         if letter.is_evictable() {
             self.evictable_len -= 1;
-            self.evictable_bytes -= letter.row.digest.bytes();
+            self.evictable_bytes -= letter.entry.digest.bytes();
         }
-        Some(letter.row)
+        Some(letter.entry)
     }
 
     pub(crate) fn iter(&self) -> impl Iterator<Item = (NotificationId, &DeadLetter)> {

@@ -1,8 +1,9 @@
-//! A digest: the findings of one notification, or of the next one while they wait.
+//! A digest holds the findings in a notification, or the findings waiting for the next one.
 //!
-//! A digest has a limited size, and describes its findings in three degrees of detail. The first
-//! ones are *shown* with their alerts. Further ones are *listed* with rule and resource. The rest
-//! is only *counted*, by rule and host. In each degree, one sender leaves room for the others.
+//! To bound its size, a digest has three levels of detail. The first few findings are *shown* with
+//! their alerts, later ones are *listed* by rule and resource, and the rest are only *counted* by
+//! rule and host. Shown and listed findings are collectively called *named*. No sender can crowd
+//! out the others at any level.
 
 use std::collections::BTreeMap;
 
@@ -11,28 +12,27 @@ use serde::{Deserialize, Serialize};
 use tiercel_alert::{Fingerprint, OriginKind, Priority, SpreadKey, Text};
 use tiercel_proto::AlertId;
 
-use crate::collections::shares::{ShareLimits, Shares};
+use crate::collections::quotas::{QuotaLimits, Quotas};
 use crate::{Sender, StoredAlert, UnixMillis};
 
-/// Limit for shown findings.
+/// Maximum number of shown findings.
 pub(crate) const SHOWN_MAX: usize = 20;
-/// Limits for listed findings.
-const LISTED: ShareLimits = ShareLimits {
+const LISTED_LIMITS: QuotaLimits = QuotaLimits {
     pool: 1_000,
     sender: 500,
 };
-/// Limit for the kinds of counted findings. Half of them are kept for the first kind of each
-/// sender, because senders can invent rules and host names.
+/// Maximum number of distinct [`Kind`]s. Senders can make up rule names and hostnames, so half of
+/// the slots are reserved for senders that don't have one yet.
 const KINDS_MAX: usize = 100;
-/// Limits for the examples among counted findings, and for the size of each.
+/// Maximum number of samples kept from the counted findings.
 const SAMPLES_MAX: usize = 3;
 const SAMPLE_BYTES_MAX: usize = 16 << 10;
-/// Limit for the incidents whose status a notification follows: one for each node of the largest
+/// Maximum number of incidents whose status a notification tracks: one per node in the largest
 /// supported fleet.
 pub(crate) const INCIDENTS_MAX: usize = 10_000;
 
-/// The bytes that are charged to a share in addition to the texts: `ENTRY_BYTES` for each entry,
-/// and `REFERENCE_BYTES` for each kind of counted findings and for each incident.
+/// Per-entry overhead that is charged to a quota on top of the entry's strings. Each kind and each
+/// incident is charged `REFERENCE_BYTES`.
 const ENTRY_BYTES: usize = 400;
 pub(crate) const REFERENCE_BYTES: usize = 80;
 
@@ -40,19 +40,19 @@ pub(crate) const REFERENCE_BYTES: usize = 80;
 pub(crate) struct Digest {
     /// The most severe priority.
     pub(crate) priority: Priority,
-    /// When the first and the last alert were received.
+    /// When the first and last alerts were received.
     pub(crate) since: UnixMillis,
     pub(crate) until: UnixMillis,
-    /// In the order of their arrival, and at most one for each spread key.
+    /// The shown findings in arrival order, at most one per [`SpreadKey`].
     pub(crate) shown: Vec<DigestEntry>,
     listed: BTreeMap<EntryKey, DigestEntry>,
-    listed_shares: Shares,
+    listed_quotas: Quotas,
     pub(crate) counted: BTreeMap<Kind, Count>,
-    /// The findings beyond the limit for kinds, of which only the number is known.
-    pub(crate) unknown: u64,
-    /// The first counted findings of a rate-limit summary, with their alerts.
+    /// Number of findings that didn't fit in `counted`.
+    pub(crate) overflow: u64,
+    /// The first few counted findings in a rate-limit summary, with their alerts.
     pub(crate) samples: Vec<DigestEntry>,
-    /// The incidents of the findings, each with the most severe priority that it has here.
+    /// The findings' incidents, each with its most severe priority in this digest.
     pub(crate) incidents: BTreeMap<AlertId, Priority>,
 }
 
@@ -61,7 +61,7 @@ pub(crate) struct Digest {
 pub(crate) struct DigestEntry {
     pub(crate) alert_id: AlertId,
     pub(crate) received_at: UnixMillis,
-    /// `None` for the watchdog, which is no alert.
+    /// `None` for the watchdog, which isn't an alert.
     pub(crate) incident: Option<AlertId>,
     pub(crate) fingerprint: Fingerprint,
     pub(crate) spread_key: SpreadKey,
@@ -70,13 +70,13 @@ pub(crate) struct DigestEntry {
     pub(crate) hostname: Text,
     pub(crate) resource: Text,
     pub(crate) sender: Sender,
-    /// Whether other hosts can have the same finding, as the replicas of a workload do.
+    /// Whether the same finding can occur on other hosts, as with workload replicas.
     pub(crate) can_span_hosts: bool,
-    /// The number of the alert among those of its finding, from 1.
+    /// The alert's 1-based position within its finding.
     pub(crate) number: u64,
-    /// The earlier alerts of the finding that the receiver was not notified about.
+    /// Number of earlier alerts in the finding that the receiver wasn't notified about.
     pub(crate) suppressed: u64,
-    /// The encoded alert. It is empty for a listed finding.
+    /// The encoded alert. Empty for a listed finding.
     pub(crate) body: Bytes,
 }
 
@@ -87,7 +87,7 @@ struct EntryKey {
     resource: Text,
 }
 
-/// What is known about counted findings.
+/// The key that counted findings are grouped by.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) struct Kind {
     pub(crate) sender: Sender,
@@ -100,23 +100,22 @@ pub(crate) struct Kind {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Count {
     pub(crate) findings: u64,
-    /// Whether there was a notification about the same rule and resource shortly before.
+    /// Whether a notification was recently sent for the same rule and resource.
     pub(crate) is_notified: bool,
 }
 
-/// How a digest has taken a finding.
+/// The result of adding a finding to a digest.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Added {
+pub(crate) enum AddOutcome {
     /// The finding is shown or listed.
     Named,
     Counted,
-    /// The digest had the finding already.
-    Renewed,
+    /// The finding was already in the digest.
+    Merged,
 }
 
-/// What was removed from a digest.
 #[derive(Debug, Default)]
-pub(crate) struct Removed {
+pub(crate) struct RemovedFindings {
     pub(crate) named: Vec<DigestEntry>,
     pub(crate) counted: u64,
 }
@@ -145,17 +144,17 @@ impl DigestEntry {
         }
     }
 
-    /// Returns the sender whose shares the entry counts against.
+    /// Returns the sender whose quotas the entry counts against.
     pub(crate) fn originator(&self) -> Sender {
         self.sender.originator(&self.hostname)
     }
 
-    /// Returns what the entry takes of a share.
+    /// Returns the entry's size for quota purposes.
     pub(crate) fn bytes(&self) -> usize {
         ENTRY_BYTES + self.rule.len() + self.hostname.len() + self.resource.len() + self.body.len()
     }
 
-    /// Returns whether both entries are about the same finding of one incident, on one resource.
+    /// Returns whether both entries have the same finding, incident and resource.
     pub(crate) fn is_same(&self, other: &Self) -> bool {
         self.fingerprint == other.fingerprint
             && self.incident == other.incident
@@ -170,9 +169,9 @@ impl DigestEntry {
         }
     }
 
-    /// Takes a later alert of the same finding. The later alert is kept unless it is less severe,
-    /// and the alert that is not kept counts as suppressed.
-    fn renew(&mut self, later: Self) {
+    /// Merges in a later alert for the same finding. The later alert wins unless it is less severe,
+    /// and the discarded alert counts as suppressed.
+    fn merge(&mut self, later: Self) {
         let suppressed = self.suppressed + 1 + later.suppressed;
         if later.priority.is_at_least(self.priority) {
             *self = later;
@@ -182,44 +181,45 @@ impl DigestEntry {
 }
 
 impl Digest {
-    /// Creates an empty digest, to which `first` is added next.
-    pub(crate) fn begin(first: &DigestEntry) -> Self {
+    /// Creates an empty digest. The caller must add `first` next.
+    pub(crate) fn empty_for(first: &DigestEntry) -> Self {
         Self {
             priority: first.priority,
             since: first.received_at,
             until: first.received_at,
             shown: Vec::new(),
             listed: BTreeMap::new(),
-            listed_shares: Shares::default(),
+            listed_quotas: Quotas::default(),
             counted: BTreeMap::new(),
-            unknown: 0,
+            overflow: 0,
             samples: Vec::new(),
             incidents: BTreeMap::new(),
         }
     }
 
     /// Creates a digest with one finding.
-    pub(crate) fn of(entry: DigestEntry) -> Self {
-        let mut digest = Self::begin(&entry);
+    pub(crate) fn from_entry(entry: DigestEntry) -> Self {
+        let mut digest = Self::empty_for(&entry);
         digest.shown.reserve_exact(1);
         digest.add(entry);
         digest
     }
 
     /// Adds a finding in as much detail as there is room for.
-    pub(crate) fn add(&mut self, entry: DigestEntry) -> Added {
+    pub(crate) fn add(&mut self, entry: DigestEntry) -> AddOutcome {
         self.extend_to(&entry);
         if let Some(incident) = entry.incident {
             add_incident(&mut self.incidents, incident, entry.priority);
         }
 
-        if let Some(known) = self.shown.iter_mut().find(|known| known.is_same(&entry)) {
-            known.renew(entry);
-            return Added::Renewed;
+        if let Some(existing) = self.shown.iter_mut().find(|known| known.is_same(&entry)) {
+            existing.merge(entry);
+            return AddOutcome::Merged;
         }
 
-        // A listed finding is added anew only if it is more severe now, since that may get it shown.
-        let listed_priority = self.listed.get(&entry.key()).map(|known| known.priority);
+        // Re-add a listed finding only if its severity went up, since it may now qualify to be
+        // shown.
+        let listed_priority = self.listed.get(&entry.key()).map(|listed| listed.priority);
         match listed_priority {
             None => self.show_or_list(entry),
             Some(priority) => {
@@ -227,13 +227,13 @@ impl Digest {
                     self.unlist(&entry.key());
                     self.show_or_list(entry);
                 }
-                Added::Renewed
+                AddOutcome::Merged
             }
         }
     }
 
-    /// Counts an alert above a rate limit. The digest does not follow the status of its incident.
-    pub(crate) fn summarise(&mut self, entry: DigestEntry, is_notified: bool) {
+    /// Counts a rate-limited alert without tracking its incident's status.
+    pub(crate) fn summarize(&mut self, entry: DigestEntry, is_notified: bool) {
         self.extend_to(&entry);
         self.count(&entry, is_notified);
 
@@ -253,20 +253,20 @@ impl Digest {
         self.until = self.until.max(entry.received_at);
     }
 
-    fn show_or_list(&mut self, entry: DigestEntry) -> Added {
+    fn show_or_list(&mut self, entry: DigestEntry) -> AddOutcome {
         let same_activity = self
             .shown
             .iter()
-            .position(|known| known.spread_key == entry.spread_key);
+            .position(|other| other.spread_key == entry.spread_key);
         let displaced = match same_activity {
-            // Of the same activity on several resources, the most severe alert is shown.
+            // When the same activity occurs on several resources, show the most severe alert.
             Some(index) => entry
                 .priority
                 .is_above(self.shown[index].priority)
                 .then_some(index),
             None if self.shown.len() < SHOWN_MAX => {
                 self.shown.push(entry);
-                return Added::Named;
+                return AddOutcome::Named;
             }
             None => self.displaceable_by(&entry),
         };
@@ -275,48 +275,49 @@ impl Digest {
             Some(index) => {
                 let displaced = std::mem::replace(&mut self.shown[index], entry);
                 self.list(displaced);
-                Added::Named
+                AddOutcome::Named
             }
             None => self.list(entry),
         }
     }
 
-    /// Returns the index of the shown finding that gives way to `entry`: a less severe one, or, for
-    /// the first finding of a sender, an equally severe one of a sender with several.
+    /// Returns the index of the shown finding that `entry` can displace. The displaced finding must
+    /// be less severe, except that a sender's first finding can also displace an equally severe one
+    /// from a sender that has several.
     fn displaceable_by(&self, entry: &DigestEntry) -> Option<usize> {
-        let shown_of = |sender: &Sender| {
+        let shown_count = |sender: &Sender| {
             let shown = self.shown.iter();
-            shown.filter(|known| known.sender == *sender).count()
+            shown.filter(|other| other.sender == *sender).count()
         };
-        let is_first_of_sender = self.shown.iter().all(|known| known.sender != entry.sender);
+        let is_new_sender = self.shown.iter().all(|other| other.sender != entry.sender);
 
-        let candidates = self.shown.iter().enumerate().filter(|(_, known)| {
-            entry.priority.is_above(known.priority)
-                || (is_first_of_sender
-                    && entry.priority == known.priority
-                    && shown_of(&known.sender) > 1)
+        let candidates = self.shown.iter().enumerate().filter(|(_, other)| {
+            entry.priority.is_above(other.priority)
+                || (is_new_sender
+                    && entry.priority == other.priority
+                    && shown_count(&other.sender) > 1)
         });
-        let (least_severe, _) = candidates.max_by_key(|(_, known)| known.priority)?;
+        let (least_severe, _) = candidates.max_by_key(|(_, other)| other.priority)?;
         Some(least_severe)
     }
 
-    fn list(&mut self, entry: DigestEntry) -> Added {
+    fn list(&mut self, entry: DigestEntry) -> AddOutcome {
         let sender = entry.originator();
-        if !self.listed_shares.has_room(&sender, LISTED) {
+        if !self.listed_quotas.has_room(&sender, LISTED_LIMITS) {
             self.count(&entry, false);
-            return Added::Counted;
+            return AddOutcome::Counted;
         }
 
-        self.listed_shares.charge(&sender, 1);
+        self.listed_quotas.charge(&sender, 1);
         let body = Bytes::new();
         self.listed
             .insert(entry.key(), DigestEntry { body, ..entry });
-        Added::Named
+        AddOutcome::Named
     }
 
     fn unlist(&mut self, key: &EntryKey) -> Option<DigestEntry> {
         let entry = self.listed.remove(key)?;
-        self.listed_shares.release(&entry.originator(), 1);
+        self.listed_quotas.release(&entry.originator(), 1);
         Some(entry)
     }
 
@@ -332,9 +333,9 @@ impl Digest {
         let has_room = self.counted.len() < KINDS_MAX / 2
             || self.counted.contains_key(&kind)
             || (self.counted.len() < KINDS_MAX
-                && self.counted.keys().all(|known| known.sender != kind.sender));
+                && self.counted.keys().all(|other| other.sender != kind.sender));
         if !has_room {
-            self.unknown += 1;
+            self.overflow += 1;
             return;
         }
 
@@ -348,7 +349,7 @@ impl Digest {
         &mut self,
         is_entry_selected: impl Fn(&DigestEntry) -> bool,
         is_kind_selected: impl Fn(&Kind) -> bool,
-    ) -> Removed {
+    ) -> RemovedFindings {
         let mut named: Vec<DigestEntry> = self
             .shown
             .extract_if(.., |entry| is_entry_selected(entry))
@@ -371,24 +372,24 @@ impl Digest {
             self.samples.retain(|sample| !is_entry_selected(sample));
         }
 
-        let removed = Removed { named, counted };
+        let removed = RemovedFindings { named, counted };
         if removed.len() > 0 {
-            self.derive_from_rest();
+            self.recompute();
         }
         removed
     }
 
-    /// Computes priority and incidents again, as far as the remaining findings reveal them.
-    fn derive_from_rest(&mut self) {
+    /// Recomputes the priority and the incidents, if the remaining findings have enough detail.
+    fn recompute(&mut self) {
         let priorities = self.named().map(|entry| entry.priority);
         let most_severe = priorities
             .chain(self.counted.keys().map(|kind| kind.priority))
             .min();
-        if let Some(priority) = most_severe.filter(|_| self.unknown == 0) {
+        if let Some(priority) = most_severe.filter(|_| self.overflow == 0) {
             self.priority = priority;
         }
 
-        if self.unnamed() == 0 {
+        if self.unnamed_count() == 0 {
             let mut incidents = BTreeMap::new();
             for entry in self.named() {
                 if let Some(incident) = entry.incident {
@@ -399,45 +400,45 @@ impl Digest {
         }
     }
 
-    /// Returns the shown and the listed findings.
+    /// Returns the shown and listed findings.
     pub(crate) fn named(&self) -> impl Iterator<Item = &DigestEntry> {
         self.shown.iter().chain(self.listed.values())
     }
 
     /// Returns the number of findings that are neither shown nor listed.
-    pub(crate) fn unnamed(&self) -> u64 {
+    pub(crate) fn unnamed_count(&self) -> u64 {
         let counted: u64 = self.counted.values().map(|count| count.findings).sum();
-        counted + self.unknown
+        counted + self.overflow
     }
 
     /// Returns the number of findings.
     pub(crate) fn len(&self) -> u64 {
-        (self.shown.len() + self.listed.len()) as u64 + self.unnamed()
+        (self.shown.len() + self.listed.len()) as u64 + self.unnamed_count()
     }
 
-    /// Returns whether no finding of the digest is known to belong to an incident.
-    pub(crate) fn is_without_incidents(&self) -> bool {
+    /// Returns whether none of the findings is known to belong to an incident.
+    pub(crate) fn has_no_incidents(&self) -> bool {
         self.incidents.is_empty() && self.named().next().is_none()
     }
 
-    /// Returns the only finding of the digest, if there is exactly one and it is a shown finding.
+    /// Returns the digest's finding if there is exactly one and it is shown.
     pub(crate) fn single(&self) -> Option<&DigestEntry> {
         self.shown.first().filter(|_| self.len() == 1)
     }
 
     /// Charges the senders of the named findings for their memory, and `owner` for the rest.
-    pub(crate) fn charge_to(&self, shares: &mut Shares, owner: &Sender) {
+    pub(crate) fn charge_to(&self, quotas: &mut Quotas, owner: &Sender) {
         for entry in self.named().chain(&self.samples) {
-            shares.charge(&entry.originator(), entry.bytes());
+            quotas.charge(&entry.originator(), entry.bytes());
         }
         for kind in self.counted.keys() {
             let bytes = REFERENCE_BYTES + kind.hostname.len() + kind.rule.len();
-            shares.charge(&kind.sender, bytes);
+            quotas.charge(&kind.sender, bytes);
         }
-        shares.charge(owner, REFERENCE_BYTES * self.incidents.len());
+        quotas.charge(owner, REFERENCE_BYTES * self.incidents.len());
     }
 
-    /// Returns the size of the digest in memory, roughly.
+    /// Returns the digest's approximate size in memory.
     pub(crate) fn bytes(&self) -> usize {
         let entries: usize = self
             .named()
@@ -448,15 +449,15 @@ impl Digest {
     }
 }
 
-impl Removed {
+impl RemovedFindings {
     pub(crate) fn len(&self) -> u64 {
         self.named.len() as u64 + self.counted
     }
 }
 
 fn add_incident(incidents: &mut BTreeMap<AlertId, Priority>, id: AlertId, priority: Priority) {
-    if let Some(known) = incidents.get_mut(&id) {
-        *known = known.most_severe(priority);
+    if let Some(existing) = incidents.get_mut(&id) {
+        *existing = existing.most_severe(priority);
     } else if incidents.len() < INCIDENTS_MAX {
         incidents.insert(id, priority);
     }

@@ -1,4 +1,4 @@
-//! The tables for notifications on their way to a receiver, and the progress of archives.
+//! Tables for outgoing notifications and archive progress.
 
 mod archive_format;
 pub(crate) mod archives;

@@ -1,4 +1,4 @@
-//! Undelivered notifications. Each one stays until the log contains its final result.
+//! Undelivered notifications. Each is kept until its final result is in the log.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -9,31 +9,32 @@ use tiercel_alert::{Priority, Text};
 
 use super::conversation::{Subject, SubjectKey};
 use super::digest::Digest;
+use crate::plural::plural;
 use crate::{MessageKey, NotificationEvent, NotificationId, Owner, Sender, UnixMillis};
 
-/// Undelivered notifications and their indexes. The shares of the conversations limit their number.
+/// Undelivered notifications and their indexes. Conversation quotas bound the size.
 ///
-/// The indexes must follow from the rows alone. Otherwise replicas that were restored from a
-/// snapshot would decide differently.
+/// The indexes must be derivable from the entries alone, or replicas restored from a snapshot would
+/// diverge.
 #[derive(Debug, Clone, Default, Deserialize)]
-#[serde(from = "Rows")]
+#[serde(from = "StoredOutbox")]
 pub(crate) struct Outbox {
-    rows: BTreeMap<NotificationId, OutboxEntry>,
+    entries: BTreeMap<NotificationId, OutboxEntry>,
     last_id: NotificationId,
-    /// Pending rows by receiver, priority and due time, the most severe first.
+    /// Pending entries by receiver, priority and due time, most severe first.
     pending: BTreeSet<(Text, Priority, UnixMillis, NotificationId)>,
-    /// Rows with an attempt in progress.
+    /// Entries with an attempt in flight.
     claimed: BTreeSet<NotificationId>,
-    /// All rows by receiver and message.
+    /// All entries by receiver and message.
     by_message: BTreeSet<(Text, MessageKey, NotificationId)>,
-    /// The number of rows of each receiver.
+    /// Number of entries per receiver.
     by_receiver: BTreeMap<Text, usize>,
 }
 
-/// Serialised form of [`Outbox`]; the indexes are rebuilt from it.
+/// Serialized form of [`Outbox`]. The indexes are rebuilt on load.
 #[derive(Debug, Deserialize)]
-struct Rows {
-    rows: BTreeMap<NotificationId, OutboxEntry>,
+struct StoredOutbox {
+    entries: BTreeMap<NotificationId, OutboxEntry>,
     last_id: NotificationId,
 }
 
@@ -43,9 +44,9 @@ pub(crate) struct OutboxEntry {
     pub(crate) receiver: Text,
     pub(crate) created_at: UnixMillis,
     pub(crate) subject: Arc<Subject>,
-    /// The sender whose share the notification counts against.
+    /// The sender whose quota the notification counts against.
     pub(crate) owner: Sender,
-    /// The message that the notification posts, continues or updates.
+    /// The message that the notification posts, replies to or updates.
     pub(crate) message: MessageKey,
     pub(crate) purpose: Purpose,
     pub(crate) digest: Arc<Digest>,
@@ -55,28 +56,28 @@ pub(crate) struct OutboxEntry {
     pub(crate) attempts: u32,
     /// Whether an earlier attempt has an unknown result.
     pub(crate) result_unknown: bool,
-    /// Whether the receiver has rejected an attempt.
+    /// Whether the receiver rejected an earlier attempt.
     pub(crate) was_rejected: bool,
 }
 
 /// What a notification does to its message.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Purpose {
-    /// Posts a new message, which wakes people.
+    /// Posts a new message, which may page someone.
     Post,
     /// Reports that the message's finding has occurred again. The message is edited if the receiver
     /// supports that, and otherwise sent again.
     Repeat,
     /// Replies to the message.
     Reply,
-    /// Changes the status or the number of alerts that the message shows.
+    /// Updates the message's status or alert count.
     Update {
         event: NotificationEvent,
         is_new_status: bool,
     },
 }
 
-/// Whether a notification waits for an attempt, or an attempt is in progress.
+/// Whether a notification is pending or in flight.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum DeliveryState {
     Pending {
@@ -122,10 +123,10 @@ impl OutboxEntry {
         matches!(self.delivery, DeliveryState::Claimed { .. })
     }
 
-    /// Returns whether later notifications wait for this one. They don't wait for one that the
-    /// receiver may never accept, or an intruder could delay later alerts by getting the first one
-    /// rejected.
-    pub(crate) fn is_awaited(&self) -> bool {
+    /// Returns whether later notifications wait for this one. A rejected notification may never be
+    /// accepted, so it doesn't block. Otherwise, an attacker could delay later alerts by getting
+    /// the first one rejected.
+    pub(crate) fn is_blocking(&self) -> bool {
         !self.was_rejected
     }
 
@@ -133,19 +134,21 @@ impl OutboxEntry {
         matches!(self.purpose, Purpose::Update { .. })
     }
 
-    /// Describes the content for lists of notifications.
+    /// Returns a one-line summary for notification lists.
     pub(crate) fn summary(&self) -> String {
-        let findings = self.digest.len();
+        let count = self.digest.len();
         let content = match (&self.subject.key, self.digest.single()) {
-            (SubjectKey::Limit(rule), _) => format!("{rule} rate-limited, {findings} alerts"),
+            (SubjectKey::Limit(rule), _) => {
+                format!("{rule} rate-limited, {}", plural(count, "alert"))
+            }
             (_, Some(entry)) => entry.rule.to_string(),
-            (SubjectKey::IncidentGroup(_), None) => format!("{findings} findings"),
+            (SubjectKey::IncidentGroup(_), None) => plural(count, "finding"),
             (SubjectKey::Activity(_) | SubjectKey::Group(_), None) => {
                 let labels = self.subject.labels.iter();
                 let labels: Vec<String> = labels
                     .map(|(name, value)| format!("{name}={value}"))
                     .collect();
-                format!("group {}, {findings} findings", labels.join(" "))
+                format!("group {}, {}", labels.join(" "), plural(count, "finding"))
             }
         };
 
@@ -159,35 +162,35 @@ impl OutboxEntry {
 
 impl Outbox {
     /// Adds a notification and returns its ID.
-    pub(crate) fn enqueue(&mut self, row: OutboxEntry) -> NotificationId {
+    pub(crate) fn enqueue(&mut self, entry: OutboxEntry) -> NotificationId {
         self.last_id.0 += 1;
-        self.insert(self.last_id, row);
+        self.insert(self.last_id, entry);
         self.last_id
     }
 
-    /// Adds a dead letter again, due immediately.
-    pub(crate) fn put_back(&mut self, id: NotificationId, mut row: OutboxEntry, now: UnixMillis) {
-        row.created_at = now;
-        row.delivery = DeliveryState::Pending {
+    /// Requeues a dead letter for immediate delivery.
+    pub(crate) fn requeue(&mut self, id: NotificationId, mut entry: OutboxEntry, now: UnixMillis) {
+        entry.created_at = now;
+        entry.delivery = DeliveryState::Pending {
             due: now,
             error: None,
         };
-        self.insert(id, row);
+        self.insert(id, entry);
     }
 
     pub(crate) fn get(&self, id: NotificationId) -> Option<&OutboxEntry> {
-        self.rows.get(&id)
+        self.entries.get(&id)
     }
 
-    /// Modifies a row and updates the indexes.
+    /// Modifies an entry and updates the indexes.
     pub(crate) fn update(&mut self, id: NotificationId, change: impl FnOnce(&mut OutboxEntry)) {
-        if let Some(mut row) = self.take(id) {
-            change(&mut row);
-            self.insert(id, row);
+        if let Some(mut entry) = self.take(id) {
+            change(&mut entry);
+            self.insert(id, entry);
         }
     }
 
-    /// Returns the pending rows of the receiver that are due, the most severe first.
+    /// Returns the receiver's pending entries that are due, most severe first.
     pub(crate) fn due<'a>(
         &'a self,
         receiver: &'a Text,
@@ -198,22 +201,22 @@ impl Outbox {
             let to = (receiver.clone(), priority, now, NotificationId(u64::MAX));
             self.pending.range(from..=to).map(|(_, _, _, id)| *id)
         });
-        due.filter(|id| !self.must_wait(*id))
+        due.filter(|id| !self.is_blocked(*id))
     }
 
-    /// Returns whether a row must wait for another one. The notifications about one message are sent
-    /// one at a time and in order, because each of them builds on the previous one.
-    pub(crate) fn must_wait(&self, id: NotificationId) -> bool {
-        let Some(row) = self.get(id) else {
+    /// Returns whether an entry is blocked by another one. Notifications for the same message are
+    /// sent one at a time and in order, because each builds on the previous one.
+    pub(crate) fn is_blocked(&self, id: NotificationId) -> bool {
+        let Some(entry) = self.get(id) else {
             return false;
         };
-        self.about(&row.receiver, row.message)
+        self.entries_for(&entry.receiver, entry.message)
             .filter(|(other_id, _)| *other_id != id)
-            .any(|(other_id, other)| other.is_claimed() || (other_id < id && other.is_awaited()))
+            .any(|(other_id, other)| other.is_claimed() || (other_id < id && other.is_blocking()))
     }
 
-    /// Returns the rows about one message of a receiver, the oldest first.
-    pub(crate) fn about(
+    /// Returns a receiver's entries for one message, oldest first.
+    pub(crate) fn entries_for(
         &self,
         receiver: &Text,
         message: MessageKey,
@@ -225,92 +228,94 @@ impl Outbox {
             .filter_map(|(_, _, id)| Some((*id, self.get(*id)?)))
     }
 
-    pub(crate) fn has_rows_about(&self, receiver: &Text, message: MessageKey) -> bool {
-        self.about(receiver, message).next().is_some()
+    pub(crate) fn has_entries_for(&self, receiver: &Text, message: MessageKey) -> bool {
+        self.entries_for(receiver, message).next().is_some()
     }
 
-    /// Returns the rows with an attempt in progress.
+    /// Returns the entries with an attempt in flight.
     pub(crate) fn claimed(&self) -> impl Iterator<Item = (NotificationId, &OutboxEntry)> {
         self.claimed
             .iter()
-            .filter_map(|id| self.rows.get(id).map(|row| (*id, row)))
+            .filter_map(|id| self.entries.get(id).map(|entry| (*id, entry)))
     }
 
     pub(crate) fn iter(&self) -> impl Iterator<Item = (&NotificationId, &OutboxEntry)> {
-        self.rows.iter()
+        self.entries.iter()
     }
 
-    /// Returns the receivers that have rows.
+    /// Returns the receivers that have undelivered notifications.
     pub(crate) fn receivers(&self) -> impl Iterator<Item = &Text> {
         self.by_receiver.keys()
     }
 
     pub(crate) fn len(&self) -> usize {
-        self.rows.len()
+        self.entries.len()
     }
 
-    /// Adds a row, also to all indexes.
-    fn insert(&mut self, id: NotificationId, row: OutboxEntry) {
-        let receiver = &row.receiver;
+    /// Adds an entry and indexes it.
+    fn insert(&mut self, id: NotificationId, entry: OutboxEntry) {
+        let receiver = &entry.receiver;
         *self.by_receiver.entry(receiver.clone()).or_default() += 1;
-        self.by_message.insert((receiver.clone(), row.message, id));
-        match row.delivery {
+        self.by_message
+            .insert((receiver.clone(), entry.message, id));
+        match entry.delivery {
             DeliveryState::Pending { due, .. } => {
                 self.pending
-                    .insert((receiver.clone(), row.digest.priority, due, id));
+                    .insert((receiver.clone(), entry.digest.priority, due, id));
             }
             DeliveryState::Claimed { .. } => {
                 self.claimed.insert(id);
             }
         }
-        self.rows.insert(id, row);
+        self.entries.insert(id, entry);
     }
 
-    /// Removes a row, also from all indexes, and returns it.
+    /// Removes and returns an entry, updating the indexes.
     pub(crate) fn take(&mut self, id: NotificationId) -> Option<OutboxEntry> {
-        let row = self.rows.remove(&id)?;
+        let entry = self.entries.remove(&id)?;
 
-        let receiver = &row.receiver;
-        self.by_message.remove(&(receiver.clone(), row.message, id));
-        match row.delivery {
+        let receiver = &entry.receiver;
+        self.by_message
+            .remove(&(receiver.clone(), entry.message, id));
+        match entry.delivery {
             DeliveryState::Pending { due, .. } => {
                 self.pending
-                    .remove(&(receiver.clone(), row.digest.priority, due, id));
+                    .remove(&(receiver.clone(), entry.digest.priority, due, id));
             }
             DeliveryState::Claimed { .. } => {
                 self.claimed.remove(&id);
             }
         }
 
-        if let Some(rows) = self.by_receiver.get_mut(receiver) {
-            *rows -= 1;
-            if *rows == 0 {
+        if let Some(count) = self.by_receiver.get_mut(receiver) {
+            *count -= 1;
+            if *count == 0 {
                 self.by_receiver.remove(receiver);
             }
         }
-        Some(row)
+        Some(entry)
     }
 }
 
-impl From<Rows> for Outbox {
-    fn from(stored: Rows) -> Self {
+impl From<StoredOutbox> for Outbox {
+    fn from(stored: StoredOutbox) -> Self {
         let mut outbox = Self {
             last_id: stored.last_id,
             ..Self::default()
         };
-        for (id, row) in stored.rows {
-            outbox.insert(id, row);
+        for (id, entry) in stored.entries {
+            outbox.insert(id, entry);
         }
         outbox
     }
 }
 
 impl Serialize for Outbox {
-    /// Writes the form that [`Rows`] reads.
+    /// Omits the indexes, which are rebuilt on load.
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        let mut rows = serializer.serialize_struct("Rows", 2)?;
-        rows.serialize_field("rows", &self.rows)?;
-        rows.serialize_field("last_id", &self.last_id)?;
-        rows.end()
+        let mut state = serializer.serialize_struct("StoredOutbox", 2)?;
+        state.serialize_field("entries", &self.entries)?;
+        state.serialize_field("last_id", &self.last_id)?;
+        state.end()
     }
 }

@@ -1,4 +1,4 @@
-//! Tokens with which hosts join as agents. Only hashes of their secrets are stored.
+//! Join tokens for agents. Secrets are stored only as hashes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -6,25 +6,26 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 use tiercel_alert::Text;
 
+use crate::plural::plural;
 use crate::{Change, SecretHash, UnixMillis, UserActionError};
 
-/// Limit for valid tokens: one for each group of hosts that is being installed.
+/// Maximum number of valid tokens, assuming one per group of hosts being provisioned.
 const TOKENS_MAX: usize = 1_000;
 
-/// Limit for retired preloaded tokens. They are never forgotten, so at the limit no new token can be
-/// preloaded.
+/// Maximum number of retired preloaded tokens. They are never evicted, so preloading fails once the
+/// limit is reached.
 const RETIRED_MAX: usize = 10_000;
 
 /// The ID of the preloaded token. A cluster has at most one.
 const PRELOADED_ID: &str = "preloaded";
 
-/// A token with which hosts join as agents.
+/// A join token that enrolls agents.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AgentToken {
     pub hash: SecretHash,
     /// `None` if the token doesn't expire.
     pub expires_at: Option<UnixMillis>,
-    /// How many agents can still join; `None` for any number.
+    /// Remaining uses, or `None` if unlimited.
     pub uses: Option<u32>,
 }
 
@@ -37,7 +38,7 @@ impl AgentToken {
 impl fmt::Display for AgentToken {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.uses {
-            Some(uses) => write!(formatter, "{uses} uses"),
+            Some(uses) => formatter.write_str(&plural(uses, "use")),
             None => formatter.write_str("unlimited uses"),
         }
     }
@@ -46,16 +47,16 @@ impl fmt::Display for AgentToken {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum AgentTokenChange {
     Create {
-        /// ID: the first part of the secret.
+        /// The token ID, which is a prefix of the secret.
         id: Text,
         token: AgentToken,
     },
-    /// Adds an unlimited token from a member's configuration, and retires the previous one. Fails if
-    /// the cluster already has the token or has retired it.
+    /// Adds a token with unlimited uses from a member's configuration, and retires the previous
+    /// preloaded token. Fails if the cluster already has the token or has retired it.
     Preload { hash: SecretHash },
     /// Removes a token.
     Revoke { id: Text },
-    /// Admits an agent.
+    /// Enrolls an agent.
     Use { hash: SecretHash, agent: Text },
 }
 
@@ -73,7 +74,7 @@ impl AgentTokens {
     }
 
     /// Returns whether a token is active or retired.
-    pub(crate) fn knows(&self, hash: &SecretHash) -> bool {
+    pub(crate) fn contains(&self, hash: &SecretHash) -> bool {
         self.retired.contains(hash) || self.by_id.values().any(|token| token.hash == *hash)
     }
 
@@ -99,7 +100,7 @@ impl AgentTokens {
                 Ok(change)
             }
             AgentTokenChange::Preload { hash } => {
-                if self.knows(&hash) {
+                if self.contains(&hash) {
                     return Err(UserActionError::Exists);
                 }
                 if self.retired.len() >= RETIRED_MAX {
@@ -117,7 +118,7 @@ impl AgentTokens {
                 Ok(change)
             }
             AgentTokenChange::Revoke { id } => {
-                let token = self.by_id.remove(&id).ok_or(UserActionError::Unknown)?;
+                let token = self.by_id.remove(&id).ok_or(UserActionError::NotFound)?;
                 if &*id == PRELOADED_ID {
                     self.retired.insert(token.hash);
                 }
@@ -125,7 +126,7 @@ impl AgentTokens {
             }
             AgentTokenChange::Use { hash, agent } => {
                 let token = self.by_id.values_mut().find(|token| token.hash == hash);
-                let token = token.ok_or(UserActionError::Unknown)?;
+                let token = token.ok_or(UserActionError::NotFound)?;
                 token.uses = token.uses.map(|uses| uses.saturating_sub(1));
                 self.by_id.retain(|_, token| token.uses != Some(0));
                 Ok(Change::new(Change::JOIN_AGENT, agent, "", ""))
@@ -142,21 +143,21 @@ mod tests {
     const A: SecretHash = [1; 32];
     const B: SecretHash = [2; 32];
 
-    fn joins(tokens: &mut AgentTokens, hash: SecretHash, now: UnixMillis) -> bool {
+    fn try_join(tokens: &mut AgentTokens, hash: SecretHash, now: UnixMillis) -> bool {
         let agent = "web-1".into();
         tokens
             .apply(AgentTokenChange::Use { hash, agent }, now)
             .is_ok()
     }
 
-    fn preloads(tokens: &mut AgentTokens, hash: SecretHash) -> bool {
+    fn try_preload(tokens: &mut AgentTokens, hash: SecretHash) -> bool {
         tokens
             .apply(AgentTokenChange::Preload { hash }, NOW)
             .is_ok()
     }
 
     #[test]
-    fn token_admits_as_many_agents_as_it_has_uses_until_it_expires() {
+    fn token_is_valid_until_used_up_or_expired() {
         let tokens = &mut AgentTokens::default();
         for (id, hash) in [("a".into(), A), ("b".into(), B)] {
             let token = AgentToken {
@@ -169,36 +170,36 @@ mod tests {
                 .unwrap();
         }
 
-        // Token `a` runs out of its two uses.
-        assert!(joins(tokens, A, NOW));
-        assert!(joins(tokens, A, NOW));
-        assert!(!joins(tokens, A, NOW));
+        // Token `a` is used up after two joins.
+        assert!(try_join(tokens, A, NOW));
+        assert!(try_join(tokens, A, NOW));
+        assert!(!try_join(tokens, A, NOW));
 
         // Token `b` expires with one use left.
-        assert!(joins(tokens, B, NOW));
-        assert!(!joins(tokens, B, NOW.plus_ms(10)));
+        assert!(try_join(tokens, B, NOW));
+        assert!(!try_join(tokens, B, NOW.plus_ms(10)));
     }
 
     #[test]
     fn revoked_token_cannot_be_preloaded_again() {
         let tokens = &mut AgentTokens::default();
-        assert!(preloads(tokens, A));
-        assert!(joins(tokens, A, NOW) && joins(tokens, A, UnixMillis(u64::MAX)));
+        assert!(try_preload(tokens, A));
+        assert!(try_join(tokens, A, NOW) && try_join(tokens, A, UnixMillis(u64::MAX)));
 
         let id = PRELOADED_ID.into();
         tokens.apply(AgentTokenChange::Revoke { id }, NOW).unwrap();
-        assert!(!preloads(tokens, A) && !joins(tokens, A, NOW));
+        assert!(!try_preload(tokens, A) && !try_join(tokens, A, NOW));
     }
 
     #[test]
     fn stale_member_cannot_undo_a_rotation_even_after_a_restore() {
         let tokens = &mut AgentTokens::default();
-        assert!(preloads(tokens, A) && preloads(tokens, B));
-        assert!(!preloads(tokens, A));
-        assert!(!joins(tokens, A, NOW) && joins(tokens, B, NOW));
+        assert!(try_preload(tokens, A) && try_preload(tokens, B));
+        assert!(!try_preload(tokens, A));
+        assert!(!try_join(tokens, A, NOW) && try_join(tokens, B, NOW));
 
         tokens.clear();
-        assert!(!joins(tokens, B, NOW));
-        assert!(!preloads(tokens, A) && preloads(tokens, B));
+        assert!(!try_join(tokens, B, NOW));
+        assert!(!try_preload(tokens, A) && try_preload(tokens, B));
     }
 }

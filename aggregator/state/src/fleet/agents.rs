@@ -1,7 +1,7 @@
-//! Agents: what each one runs, its last heartbeat, and whether it is offline.
+//! The agent registry, which tracks each agent's status, last heartbeat and connection state.
 //!
-//! Heartbeats are not written to the Raft log. The leader collects them and proposes only changes:
-//! see `agents` in the aggregator.
+//! Heartbeats aren't written to the Raft log. The leader collects them and proposes only the
+//! changes. See the aggregator's `agents` module.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -12,30 +12,30 @@ use tiercel_health::Component;
 
 use crate::{Policy, StoredAlert, UnixMillis};
 
-/// Limit for listed agents: the same as for spools, at about 600 bytes each. Further agents are
-/// counted, not listed.
+/// Maximum number of registered agents, at about 600 bytes each. Heartbeats from additional agents
+/// are only counted.
 pub(crate) const AGENTS_MAX: usize = 100_000;
 
-/// How long an agent is listed after a clean shutdown. Nodes are often short-lived.
-const STOPPED_SHOWN_MS: u64 = 24 * 3_600_000;
+/// How long an agent stays registered after a clean shutdown. Nodes are often short-lived.
+const STOPPED_RETENTION_MS: u64 = 24 * 3_600_000;
 
-/// How long an offline or rejected agent is listed, unless an operator removes it.
-const OFFLINE_SHOWN_MS: u64 = 30 * 24 * 3_600_000;
+/// How long an offline or rejected agent stays registered, unless an operator removes it.
+const OFFLINE_RETENTION_MS: u64 = 30 * 24 * 3_600_000;
 
-/// How long the removal of an agent is remembered: longer than its certificate is valid, together
-/// with the longest grace period for renewing it.
-const REMOVAL_KEPT_MS: u64 = 2 * 366 * 24 * 3_600_000;
+/// How long an agent's removal is remembered. This exceeds the certificate lifetime plus the
+/// longest renewal grace period.
+const REMOVAL_RETENTION_MS: u64 = 2 * 366 * 24 * 3_600_000;
 
-/// Status reported by an agent. Numbers count from the start of the agent.
+/// Status reported by an agent. Counters reset when the agent restarts.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct AgentReport {
     pub version: Text,
-    /// Kernel release of the node, as printed by `uname -r`.
+    /// The node's kernel release, as printed by `uname -r`.
     pub kernel: Text,
     pub boot_id: Text,
     /// SHA-256 of the loaded rules.
     pub rules_sha256: Text,
-    /// SHA-256 of the description of the rules, which identifies their [`RuleSet`](crate::RuleSet).
+    /// SHA-256 of the rule set description, which identifies the [`RuleSet`](crate::RuleSet).
     pub rules_description_sha256: Text,
     /// SHA-256 of the loaded BPF programs.
     pub bpf_programs_sha256: Text,
@@ -49,38 +49,38 @@ pub struct AgentReport {
     pub dropped_by_class: BTreeMap<Text, u64>,
     /// Alerts raised.
     pub alerts: u64,
-    /// The components of the agent that are not ok.
+    /// The agent's unhealthy components.
     pub components: Vec<Component>,
-    /// The IP addresses of the node. They tell from which node a login came.
+    /// The node's IP addresses, used to trace a login back to the node it came from.
     pub addresses: Vec<Text>,
-    /// Whether the agent runs on a node of the aggregators' own Kubernetes cluster.
+    /// Whether the agent runs in the same Kubernetes cluster as the aggregators.
     pub is_kubernetes_node: bool,
 }
 
-/// A heartbeat that a member of the cluster received.
+/// A heartbeat received by a member.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HeartbeatReport {
     pub agent: Text,
     /// Age of the heartbeat.
     pub ago_ms: u64,
-    /// Status of the agent.
+    /// The agent's status.
     pub report: AgentReport,
     pub presence: Presence,
-    /// Where the connection of the agent comes from.
+    /// The remote address of the agent's connection.
     pub address: Option<SocketAddr>,
 }
 
-/// What a member has last seen of an agent.
+/// A member's latest observation of an agent.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Presence {
-    /// The agent has sent a heartbeat.
+    /// The agent sent a heartbeat.
     Running,
-    /// The agent has announced a clean shutdown.
+    /// The agent announced a clean shutdown.
     Stopping,
-    /// After the heartbeat, not even the kernel of the node has responded any more.
+    /// The node itself, not just the agent, has stopped responding since the last heartbeat.
     Vanished,
-    /// The member has rejected the certificate, for the reason in this failed component. The report is
-    /// empty.
+    /// The member rejected the agent's certificate. The failed component gives the reason, and the
+    /// report is empty.
     Rejected(Component),
 }
 
@@ -108,16 +108,16 @@ impl Presence {
 pub enum AgentState {
     /// No heartbeat within `agents.offline_after`.
     Offline,
-    /// The agent tries to connect, but its certificate is revoked or has expired.
+    /// The agent is trying to connect, but its certificate is revoked or expired.
     Rejected,
     /// The agent announced a clean shutdown.
     Stopped,
-    /// Heartbeats arrive.
+    /// The agent is sending heartbeats.
     Connected,
 }
 
 impl AgentState {
-    /// All states, the most urgent first.
+    /// All states, most urgent first.
     pub const ALL: [Self; 4] = [
         Self::Offline,
         Self::Rejected,
@@ -125,25 +125,26 @@ impl AgentState {
         Self::Connected,
     ];
 
-    /// Name in metrics, JSON and logs.
+    /// Returns the name used in metrics, JSON and logs.
     pub fn name(self) -> &'static str {
         self.into()
     }
 }
 
-/// A listed agent.
+/// A registered agent.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Agent {
     /// Connection state.
     pub state: AgentState,
-    /// Time of the last heartbeat. Most heartbeats are not committed, so a connected agent has
-    /// usually sent later ones. For a rejected agent, it is the time of a recent attempt to connect.
+    /// Time of the last committed heartbeat. Most heartbeats aren't committed, so a connected agent
+    /// has usually sent later ones. For a rejected agent, this is the time of a recent connection
+    /// attempt.
     pub last_heartbeat_at: UnixMillis,
-    /// Whether receivers were notified that the agent is gone.
+    /// Whether receivers were notified that the agent is down.
     pub is_notified: bool,
     /// Last reported status.
     pub report: AgentReport,
-    /// Rates between the last two reports; `None` if the agent was not connected all the time.
+    /// Rates between the last two reports, or `None` if the agent wasn't continuously connected.
     pub rates: Option<EventRates>,
 }
 
@@ -156,15 +157,14 @@ pub struct EventRates {
 }
 
 impl Agent {
-    /// Returns the rates between the stored report and a new one, which was made at `at`.
+    /// Returns the rates between the stored report and a new report taken at time `at`.
     fn rates_until(&self, report: &AgentReport, at: UnixMillis) -> Option<EventRates> {
         let elapsed_ms = at.since_ms(self.last_heartbeat_at);
         if elapsed_ms == 0 {
             return self.rates;
         }
 
-        // The counters start from 0 when the agent restarts. If one has decreased, there is no
-        // rate.
+        // Counters reset when the agent restarts, so a decrease means that the rate is unknown.
         let rate =
             |old: u64, new: u64| Some(new.checked_sub(old)?.saturating_mul(1000) / elapsed_ms);
         let events = rate(self.report.events, report.events)?;
@@ -173,18 +173,18 @@ impl Agent {
     }
 }
 
-/// Changes of agents, proposed by the leader.
+/// A batch of agent updates proposed by the leader.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AgentUpdates {
-    /// When the leader proposed them.
+    /// When the leader proposed the updates.
     pub at: UnixMillis,
-    /// Limits of the leader, for the alerts in the updates.
+    /// The leader's limits, which apply to the alerts in the updates.
     pub policy: Policy,
-    /// The changes.
+    /// The per-agent updates.
     pub updates: Vec<AgentUpdate>,
 }
 
-/// A change of one agent.
+/// An update to one agent.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AgentUpdate {
     pub agent: Text,
@@ -196,26 +196,26 @@ pub struct AgentUpdate {
     pub alert: Option<StoredAlert>,
 }
 
-/// Kinds of changes.
+/// A change in an agent's state.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum AgentChange {
     /// A heartbeat arrived. The alert is raised only if receivers were notified that the agent was
-    /// gone.
+    /// down.
     Heartbeat(AgentReport),
     /// The agent announced a clean shutdown. It may be a restart, so no alert is raised yet.
     Stopped,
     /// No heartbeat arrived within `agents.offline_after`.
     Missed {
-        /// State of the agent when the leader detected this. The alert describes this state.
+        /// The agent's state when the leader detected the timeout. The alert describes this state.
         was: AgentState,
     },
-    /// An agent that is not connected was rejected. The failed component says why, and what helps.
+    /// A disconnected agent was rejected. The failed component gives the reason and the fix.
     Rejected(Component),
-    /// Kubernetes has removed the node, so the agent is removed too.
+    /// Kubernetes removed the node, so the agent is removed too.
     NodeRemoved,
 }
 
-/// All listed agents.
+/// All registered agents.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub struct Agents {
     by_name: BTreeMap<Text, Agent>,
@@ -234,12 +234,13 @@ impl Agents {
         self.by_name.iter()
     }
 
-    /// Whether the limit for listed agents is reached.
-    pub fn are_full(&self) -> bool {
+    /// Returns whether the agent limit has been reached.
+    pub fn is_full(&self) -> bool {
         self.by_name.len() >= AGENTS_MAX
     }
 
-    /// Heartbeats of agents that could not be listed because the limit is reached.
+    /// Returns the number of heartbeats from agents that weren't registered because of the agent
+    /// limit.
     pub fn rejected(&self) -> u64 {
         self.rejected
     }
@@ -268,23 +269,22 @@ impl Agents {
     pub(crate) fn expire(&mut self, now: UnixMillis) {
         self.by_name.retain(|_, agent| match agent.state {
             AgentState::Connected => true,
-            AgentState::Stopped => now.since_ms(agent.last_heartbeat_at) < STOPPED_SHOWN_MS,
+            AgentState::Stopped => now.since_ms(agent.last_heartbeat_at) < STOPPED_RETENTION_MS,
             AgentState::Offline | AgentState::Rejected => {
-                now.since_ms(agent.last_heartbeat_at) < OFFLINE_SHOWN_MS
+                now.since_ms(agent.last_heartbeat_at) < OFFLINE_RETENTION_MS
             }
         });
 
-        // Beyond the limit for agents, the oldest removals are forgotten early.
+        // Keep at most `AGENTS_MAX` removals, evicting the oldest.
         let mut times = Vec::from_iter(self.removed.values().copied());
         times.sort_unstable();
-        let too_many = times.iter().rev().nth(AGENTS_MAX).copied();
+        let cutoff = times.iter().rev().nth(AGENTS_MAX).copied();
         self.removed
-            .retain(|_, at| now.since_ms(*at) < REMOVAL_KEPT_MS && Some(*at) > too_many);
+            .retain(|_, at| now.since_ms(*at) < REMOVAL_RETENTION_MS && Some(*at) > cutoff);
     }
 
-    /// Applies a change and returns the alert to raise. Applying a change again has no effect.
-    /// `is_notified` means that receivers were notified that the agent is gone. The update brings
-    /// its alert along, which is raised only if the change sets or clears that flag.
+    /// Applies an update and returns the alert to raise, if any. This is idempotent: the update's
+    /// alert is raised only if receivers haven't been notified of the change yet.
     pub(crate) fn apply(&mut self, update: AgentUpdate) -> Option<StoredAlert> {
         let AgentUpdate {
             agent: name,
@@ -292,10 +292,10 @@ impl Agents {
             change,
             alert,
         } = update;
-        let is_full = self.are_full();
-        let known = self.by_name.get_mut(&name);
+        let is_full = self.is_full();
+        let existing = self.by_name.get_mut(&name);
 
-        match (change, known) {
+        match (change, existing) {
             (AgentChange::Heartbeat(report), Some(agent)) => {
                 let was_notified = agent.is_notified;
                 let last_heartbeat_at = last_heartbeat_at.max(agent.last_heartbeat_at);
@@ -326,15 +326,18 @@ impl Agents {
                 None
             }
 
-            // A thief with an old certificate must not change the entry of a connected agent.
+            // An attacker with an old, stolen certificate must not affect a connected agent's
+            // entry.
             (AgentChange::Rejected(_), Some(agent)) if agent.state == AgentState::Connected => None,
-            (AgentChange::Rejected(reason), known) => {
-                let is_news = known
+            (AgentChange::Rejected(reason), existing) => {
+                let is_newly_rejected = existing
                     .as_ref()
                     .is_none_or(|agent| agent.state != AgentState::Rejected);
                 let report = AgentReport {
                     components: vec![reason],
-                    ..known.map(|agent| agent.report.clone()).unwrap_or_default()
+                    ..existing
+                        .map(|agent| agent.report.clone())
+                        .unwrap_or_default()
                 };
                 let agent = Agent {
                     state: AgentState::Rejected,
@@ -344,10 +347,10 @@ impl Agents {
                     rates: None,
                 };
                 self.by_name.insert(name, agent);
-                alert.filter(|_| is_news)
+                alert.filter(|_| is_newly_rejected)
             }
 
-            // The caller has removed the agent.
+            // The caller already removed the agent.
             (AgentChange::NodeRemoved, _) => alert,
             (AgentChange::Stopped, Some(agent)) if agent.state == AgentState::Connected => {
                 agent.state = AgentState::Stopped;
@@ -355,7 +358,6 @@ impl Agents {
                 None
             }
 
-            // `was` is the state in which the leader saw the agent when it missed its heartbeats.
             (AgentChange::Missed { was }, Some(agent))
                 if agent.state == was && !agent.is_notified =>
             {
@@ -377,7 +379,6 @@ mod tests {
 
     #[test]
     fn rates_cover_the_time_between_two_reports() {
-        // The previous report came at 10 s, with 1,000 events and 10 dropped ones.
         let agent = |state, rates| Agent {
             state,
             last_heartbeat_at: UnixMillis(10_000),
@@ -390,8 +391,6 @@ mod tests {
             rates,
         };
 
-        // Checks the rates of events and of dropped events per second, for a report at `at`
-        // milliseconds with this number of events and 30 dropped ones.
         let check = |agent: &Agent, events: u64, at: u64, expected: Option<(u64, u64)>| {
             let report = AgentReport {
                 events,
@@ -406,17 +405,16 @@ mod tests {
             );
         };
 
-        // In 10 s there were 4,000 events and 20 dropped ones.
+        // 4,000 events and 20 drops in 10 seconds.
         let connected = agent(AgentState::Connected, None);
         check(&connected, 5_000, 20_000, Some((400, 2)));
 
-        // No rate can be computed if no time has passed, a counter has decreased, or the agent had
-        // stopped.
+        // There is no rate if no time has passed, a counter decreased, or the agent was stopped.
         check(&connected, 5_000, 10_000, None);
         check(&connected, 999, 20_000, None);
         check(&agent(AgentState::Stopped, None), 5_000, 20_000, None);
 
-        // If no time has passed and the agent had rates before, it keeps them.
+        // If no time has passed, the previous rates are kept.
         check(
             &agent(
                 AgentState::Connected,

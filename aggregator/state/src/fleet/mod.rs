@@ -1,4 +1,4 @@
-//! The agents: their state, tokens, rules and spools.
+//! Fleet state: agents and their tokens, rules and spools.
 
 pub(crate) mod agent_tokens;
 pub(crate) mod agents;

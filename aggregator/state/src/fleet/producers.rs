@@ -1,8 +1,9 @@
-//! Detection of retransmitted alerts: the last stored sequence of each lane of each spool.
+//! Detects retransmitted alerts by tracking the last stored sequence number for each spool and
+//! lane.
 //!
-//! An agent draws a new spool ID at each start, so its IDs repeat only if a machine is reverted to a
-//! snapshot with its memory, or cloned with it. The times of the alerts reveal that: a
-//! retransmission has the same times as the stored alerts.
+//! An agent generates a new spool ID at startup, so alert IDs are reused only if a machine is
+//! cloned or reverted along with its memory. Timestamps distinguish ID reuse from a retransmission,
+//! which has the same timestamps as the stored alerts.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,19 +13,20 @@ use tiercel_proto::envelope::{Generation, Lane, Sequence, SpoolId};
 
 use crate::{Agents, UnixMillis};
 
-/// Limit for spools, at about 300 bytes each: twenty recent starts of each of 10,000 agents.
+/// Maximum number of spools, at about 300 bytes each. This allows 20 recent restarts for each of
+/// 10,000 agents.
 pub(crate) const SPOOLS_MAX: usize = 200_000;
 
-/// Limit for the spools of one agent. Beyond it, the one that was inactive longest is evicted. Up to
-/// 64 agents can share a certificate.
+/// Maximum number of spools per agent, after which the least recently used is evicted. Up to 64
+/// agents can share a certificate.
 pub(crate) const SPOOLS_PER_NODE_MAX: usize = 128;
 
-/// Limit for the lanes of one spool. Beyond it, the lane that was inactive longest is evicted. An
-/// agent has three lanes, and a member has one for each of its starts.
+/// Maximum number of lanes per spool, after which the least recently used is evicted. An agent has
+/// three lanes, and a member has one per run.
 pub(crate) const LANES_PER_SPOOL_MAX: usize = 24;
 
-/// A spool expires after this time without alerts, unless it is the latest one of a listed agent.
-const SPOOL_SILENCE_MS: u64 = 30 * 24 * 3_600_000;
+/// A spool expires after this long without alerts, unless it is a registered agent's latest spool.
+const SPOOL_IDLE_TIMEOUT_MS: u64 = 30 * 24 * 3_600_000;
 
 /// Known spools.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
@@ -36,40 +38,40 @@ pub(crate) struct Producers {
 /// A known spool.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct Spool {
-    /// Name in the certificate of the agent that sends from it.
+    /// The name in the sending agent's certificate.
     pub(crate) owner: Text,
     /// When the last batch was accepted.
     last_accepted_at: UnixMillis,
-    pub(crate) lanes: BTreeMap<(Generation, Lane), Counted>,
+    pub(crate) lanes: BTreeMap<(Generation, Lane), LaneProgress>,
 }
 
-/// What is stored of a lane.
+/// A lane's high-water mark.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Counted {
-    /// The last stored sequence.
+pub(crate) struct LaneProgress {
+    /// The last stored sequence number.
     pub(crate) through: Sequence,
-    /// The time of the alert with that sequence in nanoseconds; `None` if the item was no alert.
+    /// The last stored item's timestamp in nanoseconds, or `None` if it wasn't an alert.
     pub(crate) last_time: Option<u64>,
-    /// The latest time of any stored alert, in nanoseconds.
+    /// The latest timestamp of any stored alert, in nanoseconds.
     time_max: u64,
     /// When the last batch was accepted.
     at: UnixMillis,
 }
 
-/// What an item of a batch takes up in its lane.
+/// The sequence numbers that a batch item occupies in its lane.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct ItemSpan {
     pub(crate) sequences: u64,
-    /// The time of the alert, if the item is one.
+    /// The item's timestamp, if it is an alert.
     pub(crate) time_nanos: Option<u64>,
 }
 
-/// Where a batch begins in its lane.
+/// A batch's starting position in its lane.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct BatchStart {
-    /// The sequence of the first item.
+    /// The first item's sequence number.
     pub(crate) first: Sequence,
-    /// The time of the sender's alert before the first item, if the sender has named it.
+    /// The timestamp of the alert before the first item, if the sender provided it.
     pub(crate) previous_time_nanos: Option<u64>,
 }
 
@@ -81,15 +83,15 @@ pub(crate) enum BatchError {
     Full,
 }
 
-impl Counted {
-    const NOTHING: Self = Self {
+impl LaneProgress {
+    const EMPTY: Self = Self {
         through: Sequence(0),
         last_time: None,
         time_max: 0,
         at: UnixMillis(0),
     };
 
-    /// Returns what is stored after a batch.
+    /// Returns the lane's progress after storing a batch.
     pub(crate) fn after(
         mut self,
         start: BatchStart,
@@ -101,8 +103,8 @@ impl Counted {
             return Err(BatchError::Gap { expected });
         }
 
-        // A cloned or reverted machine may send exactly the next sequence by chance. Its batch is a
-        // conflict if the time of its previous alert differs from that of the last stored alert.
+        // A cloned or reverted machine may happen to send exactly the next sequence number. Detect
+        // this by comparing its previous alert's timestamp with the stored timestamp.
         let previous_times = start.previous_time_nanos.zip(self.last_time);
         if start.first == expected && previous_times.is_some_and(|(sent, stored)| sent != stored) {
             return Err(BatchError::Conflict);
@@ -118,49 +120,53 @@ impl Counted {
                 self.through = last;
                 self.last_time = time;
                 self.time_max = self.time_max.max(time.unwrap_or(0));
-            } else if time.is_some_and(|time| self.contradicts(last, time)) {
+            } else if time.is_some_and(|time| self.conflicts_with(last, time)) {
                 return Err(BatchError::Conflict);
             }
         }
         Ok(Self { at: now, ..self })
     }
 
-    /// Whether an alert with a stored sequence is certainly not the one that was stored.
-    fn contradicts(&self, sequence: Sequence, time: u64) -> bool {
-        let is_other_last =
+    /// Returns whether an alert definitely differs from the one stored under the same sequence
+    /// number.
+    fn conflicts_with(&self, sequence: Sequence, time: u64) -> bool {
+        let differs_from_last =
             sequence == self.through && self.last_time.is_some_and(|last| last != time);
-        is_other_last || time > self.time_max
+        differs_from_last || time > self.time_max
     }
 }
 
 impl Producers {
-    /// Returns what is stored of a lane, if `node` may add to it. A spool belongs to the agent that
-    /// has used it first.
+    /// Returns a lane's progress, if `node` may append to it. A spool belongs to the first agent
+    /// that uses it.
     pub(crate) fn lane(
         &self,
         node: &Text,
         spool: SpoolId,
         key: (Generation, Lane),
-    ) -> Result<Counted, BatchError> {
+    ) -> Result<LaneProgress, BatchError> {
         match self.spools.get(&spool) {
-            Some(known) if known.owner != *node => Err(BatchError::Conflict),
-            Some(known) => Ok(known.lanes.get(&key).copied().unwrap_or(Counted::NOTHING)),
-            // An agent that has spools makes room by evicting one of its own.
+            Some(existing) if existing.owner != *node => Err(BatchError::Conflict),
+            Some(existing) => Ok(existing
+                .lanes
+                .get(&key)
+                .copied()
+                .unwrap_or(LaneProgress::EMPTY)),
+            // An agent that already has spools makes room by evicting one of its own.
             None if self.spools.len() >= SPOOLS_MAX && !self.by_owner.contains_key(node) => {
                 Err(BatchError::Full)
             }
-            None => Ok(Counted::NOTHING),
+            None => Ok(LaneProgress::EMPTY),
         }
     }
 
-    /// Records what is stored of a lane. Returns how many other lanes of `node` were evicted to make
-    /// room.
+    /// Records a lane's progress. Returns the number of `node`'s other lanes evicted to make room.
     pub(crate) fn advance(
         &mut self,
         node: &Text,
         id: SpoolId,
         key: (Generation, Lane),
-        counted: Counted,
+        progress: LaneProgress,
     ) -> u64 {
         let mut evicted = 0;
         if !self.spools.contains_key(&id) {
@@ -170,26 +176,26 @@ impl Producers {
 
         let spool = self.spools.entry(id).or_insert_with(|| Spool {
             owner: node.clone(),
-            last_accepted_at: counted.at,
+            last_accepted_at: progress.at,
             lanes: BTreeMap::new(),
         });
-        spool.last_accepted_at = counted.at;
-        spool.lanes.insert(key, counted);
-        evicted + spool.evict_beyond_bound(key)
+        spool.last_accepted_at = progress.at;
+        spool.lanes.insert(key, progress);
+        evicted + spool.evict_excess_lane(key)
     }
 
-    /// Evicts a spool of the agent if there is no room for a further one.
+    /// Evicts the agent's least recently used spool if there is no room for another.
     fn make_room(&mut self, node: &Text) -> u64 {
-        let own = self.spools_of(node);
-        let is_full = own.len() >= SPOOLS_PER_NODE_MAX || self.spools.len() >= SPOOLS_MAX;
-        match own.first() {
+        let agent_spools = self.spools_by_last_use(node);
+        let is_full = agent_spools.len() >= SPOOLS_PER_NODE_MAX || self.spools.len() >= SPOOLS_MAX;
+        match agent_spools.first() {
             Some((_, oldest)) if is_full => self.remove(*oldest),
             Some(_) | None => 0,
         }
     }
 
-    /// Returns the spools of an agent, the one that was inactive longest first.
-    fn spools_of(&self, node: &Text) -> Vec<(UnixMillis, SpoolId)> {
+    /// Returns an agent's spools, least recently used first.
+    fn spools_by_last_use(&self, node: &Text) -> Vec<(UnixMillis, SpoolId)> {
         let ids = self.by_owner.get(node).into_iter().flatten();
         let mut spools: Vec<_> = ids
             .filter_map(|id| Some((self.spools.get(id)?.last_accepted_at, *id)))
@@ -198,23 +204,23 @@ impl Producers {
         spools
     }
 
-    /// Removes inactive spools, and returns the number of their lanes.
+    /// Removes idle spools and returns the number of lanes removed.
     pub(crate) fn expire(&mut self, agents: &Agents, now: UnixMillis) -> u64 {
-        let mut inactive = Vec::new();
+        let mut idle = Vec::new();
         for node in self.by_owner.keys() {
-            let mut spools = self.spools_of(node);
+            let mut spools = self.spools_by_last_use(node);
 
-            // A running agent may raise no alert for months.
+            // A running agent can go months without raising an alert.
             if agents.get(node).is_some() {
                 spools.pop();
             }
-            spools.retain(|(at, _)| now.since_ms(*at) >= SPOOL_SILENCE_MS);
-            inactive.extend(spools);
+            spools.retain(|(at, _)| now.since_ms(*at) >= SPOOL_IDLE_TIMEOUT_MS);
+            idle.extend(spools);
         }
-        inactive.into_iter().map(|(_, id)| self.remove(id)).sum()
+        idle.into_iter().map(|(_, id)| self.remove(id)).sum()
     }
 
-    /// Removes a spool, and returns the number of its lanes.
+    /// Removes a spool and returns its lane count.
     fn remove(&mut self, id: SpoolId) -> u64 {
         let Some(spool) = self.spools.remove(&id) else {
             return 0;
@@ -248,9 +254,8 @@ impl Producers {
 }
 
 impl Spool {
-    /// Evicts the lane that was inactive longest if there are too many, except the one that was
-    /// just updated.
-    fn evict_beyond_bound(&mut self, updated: (Generation, Lane)) -> u64 {
+    /// If there are too many lanes, evicts the least recently used one other than `updated`.
+    fn evict_excess_lane(&mut self, updated: (Generation, Lane)) -> u64 {
         if self.lanes.len() <= LANES_PER_SPOOL_MAX {
             return 0;
         }

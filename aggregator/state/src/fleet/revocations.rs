@@ -1,5 +1,5 @@
-//! Revoked certificates. They are identified by name and time, because a thief can have renewed one
-//! any number of times.
+//! Revoked certificates. They are identified by name and time, because an attacker may have renewed
+//! a stolen certificate any number of times.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::SystemTime;
@@ -10,13 +10,13 @@ use tiercel_tls::{Identity, Role};
 
 use crate::{Author, AuthorKind, Change, SecretHash, UnixMillis, UserActionError};
 
-/// Limit for the revoked names of one quota. Each client certificate has a quota of its own, and
-/// all other authors share one. So a thief, who can create users but no client certificates, cannot
-/// prevent a revocation by using up the limit. No name is ever removed, because certificates can be
-/// valid for any time.
+/// Maximum number of revoked names per quota. Each client certificate has its own quota, and all
+/// other authors share one. An attacker with stolen credentials can create users but not client
+/// certificates, and so can't block a revocation by exhausting the limit. Names are never removed,
+/// because certificate lifetimes are unbounded.
 const REVOCATIONS_MAX: usize = 5_000;
 
-/// Revokes all certificates of a name whose validity has begun.
+/// A request to revoke all of a name's certificates whose validity period has already started.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NewRevocation {
     pub role: Role,
@@ -30,19 +30,20 @@ pub struct Revocation {
     pub at: UnixMillis,
     pub author: Author,
     pub reason: Text,
-    /// The hashes of the agent tokens that existed at the time of the revocation.
+    /// Hashes of the agent tokens that existed at revocation time.
     pub(crate) tokens: BTreeSet<SecretHash>,
 }
 
 impl Revocation {
-    /// Whether a token is known to be newer than the revocation, and so cannot have been stolen
-    /// with the key.
-    pub fn admits(&self, token: &SecretHash) -> bool {
+    /// Returns whether a token is newer than the revocation and therefore can't have been stolen
+    /// along with the key.
+    pub fn allows_token(&self, token: &SecretHash) -> bool {
         !self.tokens.contains(token)
     }
 
-    /// Returns whose quota the revocation uses; `None` for the shared one. See [`REVOCATIONS_MAX`].
-    fn quota(&self) -> Option<&Text> {
+    /// Returns the owner of the quota that the revocation counts against, or `None` for the shared
+    /// quota. See [`REVOCATIONS_MAX`].
+    fn quota_owner(&self) -> Option<&Text> {
         (self.author.kind == AuthorKind::Certificate).then_some(&self.author.name)
     }
 }
@@ -64,7 +65,7 @@ impl Revocations {
         self.all.get(&(role, name.into()))
     }
 
-    /// Returns whether a certificate is revoked. `not_before` is the start of its validity.
+    /// Returns whether the certificate with this identity and `not_before` time is revoked.
     pub fn contains(&self, identity: &Identity, not_before: SystemTime) -> bool {
         self.get(identity.role(), identity.name())
             .is_some_and(|revocation| UnixMillis::from(not_before) <= revocation.at)
@@ -75,7 +76,7 @@ impl Revocations {
         self.version
     }
 
-    /// Revokes the certificates with this role and name, and returns the entry for the audit log.
+    /// Revokes the certificates with this role and name, and returns the audit log entry.
     pub(crate) fn add(
         &mut self,
         role: Role,
@@ -85,23 +86,19 @@ impl Revocations {
         let change = Change::new(&format!("revoke {role}"), &name, "", &new.reason);
         let key = (role, name);
 
-        // Each client certificate has a quota of its own, and all other authors share one. So
-        // someone with a stolen client certificate cannot prevent a revocation by using up the
-        // limit.
-        let in_same_quota = self
-            .all
-            .iter()
-            .filter(|(other, known)| **other != key && known.quota() == new.quota());
+        let in_same_quota = self.all.iter().filter(|(other, existing)| {
+            **other != key && existing.quota_owner() == new.quota_owner()
+        });
         if in_same_quota.count() >= REVOCATIONS_MAX {
             return Err(UserActionError::TooMany);
         }
 
-        // A certificate that replaces a revoked one is dated to the next full second, so that it is
-        // newer than the revocation. A second revocation must cover that certificate too, so it is
-        // dated at least a second after the previous one.
+        // A replacement certificate is postdated to the next whole second so that it is newer than
+        // the revocation. A second revocation must cover the replacement too, so date it at least
+        // one second after the first.
         if let Some(previous) = self.all.get(&key) {
-            // The previous revocation may itself be dated in the future. It counts as no later than
-            // the new one, so that repeated revocations do not move the date further and further.
+            // The previous revocation may itself be postdated. Clamp it so that repeated
+            // revocations can't keep pushing the date forward.
             let previous_at = previous.at.min(new.at);
             new.at = new.at.max(previous_at.plus_ms(1_000));
         }
@@ -118,7 +115,7 @@ mod tests {
 
     use super::*;
 
-    fn by(kind: AuthorKind, name: &str) -> Revocation {
+    fn revocation_by(kind: AuthorKind, name: &str) -> Revocation {
         let (author, tokens) = (Author::new(kind, name), [[1; 32]].into());
         Revocation {
             at: UnixMillis(5_500),
@@ -129,25 +126,25 @@ mod tests {
     }
 
     #[test]
-    fn thief_can_neither_fill_the_list_for_others_nor_move_the_time() {
+    fn attacker_cannot_exhaust_other_quotas_or_postdate_revocations() {
         let mut revocations = Revocations::default();
-        let filled = (0..REVOCATIONS_MAX).map(|number| {
+        let filler = (0..REVOCATIONS_MAX).map(|number| {
             (
                 (Role::Agent, number.to_string().into()),
-                by(AuthorKind::User, "a"),
+                revocation_by(AuthorKind::User, "a"),
             )
         });
-        revocations.all.extend(filled);
+        revocations.all.extend(filler);
         let mut revoke = |revocation| {
             revocations
                 .add(Role::Client, "eve".into(), revocation)
                 .map(drop)
         };
         assert_eq!(
-            revoke(by(AuthorKind::User, "b")),
+            revoke(revocation_by(AuthorKind::User, "b")),
             Err(UserActionError::TooMany)
         );
-        (0..10).for_each(|_| revoke(by(AuthorKind::Certificate, "ada")).unwrap());
+        (0..10).for_each(|_| revoke(revocation_by(AuthorKind::Certificate, "ada")).unwrap());
         assert_eq!(
             revocations.get(Role::Client, "eve").unwrap().at,
             UnixMillis(6_500)
@@ -155,15 +152,15 @@ mod tests {
     }
 
     #[test]
-    fn only_tokens_that_are_known_to_be_newer_admit_the_name() {
-        let revocation = by(AuthorKind::User, "a");
-        assert!(!revocation.admits(&[1; 32]) && revocation.admits(&[2; 32]));
+    fn revoked_name_needs_a_newer_token() {
+        let revocation = revocation_by(AuthorKind::User, "a");
+        assert!(!revocation.allows_token(&[1; 32]) && revocation.allows_token(&[2; 32]));
     }
 
     #[test]
-    fn only_earlier_certificates_of_the_role_and_name_are_revoked() {
+    fn revokes_only_earlier_certificates_with_same_role_and_name() {
         let mut revocations = Revocations::default();
-        let revocation = by(AuthorKind::User, "a");
+        let revocation = revocation_by(AuthorKind::User, "a");
         let is_revoked = |revocations: &Revocations, role, name, seconds| {
             let not_before = SystemTime::UNIX_EPOCH + Duration::from_secs(seconds);
             revocations.contains(&Identity::new("a", role, name).unwrap(), not_before)
@@ -177,9 +174,9 @@ mod tests {
             (Role::Client, "web", 5),
             (Role::Agent, "db", 5),
         ];
-        let found =
+        let actual =
             cases.map(|(role, name, seconds)| is_revoked(&revocations, role, name, seconds));
-        assert_eq!(found, [true, false, false, false]);
+        assert_eq!(actual, [true, false, false, false]);
         revocations
             .add(Role::Agent, "web".into(), revocation)
             .unwrap();

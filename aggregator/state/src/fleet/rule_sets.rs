@@ -1,4 +1,4 @@
-//! The rules of the agents, so that every member can show them.
+//! The agents' rule sets, replicated so that any member can display them.
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -7,31 +7,30 @@ use tiercel_proto::RULES_BYTES_MAX;
 
 use crate::{Agents, UserActionError};
 
-/// Limit for stored rule sets. A fleet has a few, and twice as many while they are updated.
+/// Maximum number of stored rule sets. A fleet has only a few, or twice as many during an update.
 const RULE_SETS_MAX: usize = 16;
 
-/// The rules of all agents with the same digest.
+/// The rules shared by all agents that report the same digest.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RuleSet {
-    /// Digest of the description. The cluster computes it, so that no agent can describe the rules
-    /// of another one.
+    /// Digest of the description. The cluster computes it so that one agent can't spoof another's
+    /// rules.
     pub sha256: Text,
-    /// The rules as the agents describe them: JSON, compressed with gzip.
+    /// The agents' description of the rules, as gzipped JSON.
     pub description: Bytes,
 }
 
-/// The stored rule sets, the oldest first.
+/// The stored rule sets, oldest first.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub struct RuleSets(Vec<RuleSet>);
 
 impl RuleSets {
     /// Returns the rule set with this digest.
     pub fn get(&self, sha256: &str) -> Option<&RuleSet> {
-        self.0.iter().find(|known| *known.sha256 == *sha256)
+        self.0.iter().find(|set| *set.sha256 == *sha256)
     }
 
-    /// Stores the rules of an agent. If the limit is reached, the oldest ones that no agent uses
-    /// are evicted.
+    /// Stores an agent's rule set. At the limit, evicts the oldest set that no agent uses.
     pub(crate) fn store(
         &mut self,
         rule_set: RuleSet,
@@ -73,7 +72,6 @@ mod tests {
     fn unused_rule_sets_are_evicted_first() {
         let mut state = State::default();
 
-        // Stores a rule set with this digest and size, and returns the reply of the state.
         let store = |state: &mut State, sha256: String, bytes: usize| {
             let rule_set = RuleSet {
                 sha256: sha256.into(),
@@ -88,19 +86,18 @@ mod tests {
                 })
                 .reply
             else {
-                panic!("another reply");
+                panic!("unexpected reply");
             };
             result
         };
 
-        // A rule set above the size limit is rejected.
+        // An oversized rule set is rejected.
         assert_eq!(
             store(&mut state, "large".to_owned(), RULES_BYTES_MAX + 1),
             Err(UserActionError::TooMany)
         );
 
-        // Fill the table. Then a heartbeat registers an agent, and the rule set with the digest
-        // that this agent reports is stored too.
+        // Fill the table, then register an agent and store the rule set that it reports.
         (0..RULE_SETS_MAX).for_each(|number| store(&mut state, number.to_string(), 1).unwrap());
         state.apply(command(UnixMillis(2), "heartbeat", &["web-1"]));
         let used = state
@@ -112,13 +109,13 @@ mod tests {
             .clone();
         store(&mut state, used.to_string(), 1).unwrap();
 
-        // Further rule sets evict all earlier ones, except the one in use.
+        // New rule sets evict all earlier ones except the one in use.
         (0..2 * RULE_SETS_MAX)
             .for_each(|number| store(&mut state, format!("new {number}"), 1).unwrap());
         assert_eq!(state.rule_sets().0.len(), RULE_SETS_MAX);
         assert!(state.rule_sets().get(&used).is_some() && state.rule_sets().get("0").is_none());
 
-        // Storing rules leaves no entries in the audit log.
+        // Storing rules isn't audited.
         assert_eq!(state.audit_log().count(), 0);
     }
 }

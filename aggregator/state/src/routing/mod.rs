@@ -1,4 +1,4 @@
-//! Selects the receivers of an alert.
+//! Routes alerts to receivers.
 
 pub(crate) mod route;
 pub(crate) mod router;

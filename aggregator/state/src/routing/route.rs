@@ -1,7 +1,7 @@
-//! The route tree: selects the receivers of an alert.
+//! The route tree, which selects an alert's receivers.
 //!
-//! Only the leader evaluates it, when it accepts an alert, and writes the result to the log. The
-//! state never uses it.
+//! The member that receives an alert evaluates the tree and includes the result in its proposal, so
+//! the state machine never needs the tree.
 
 use std::fmt;
 use std::sync::Arc;
@@ -10,44 +10,44 @@ use tiercel_alert::{Alert, FieldValue, Text};
 use tiercel_detection::search::SearchCondition;
 use tiercel_detection::search::matcher::Matcher;
 
-use crate::keys::hash_texts;
+use crate::keys::hash_strings;
 use crate::{
     Audience, GroupKey, Grouping, Inhibition, InhibitionKey, SenderKind, Target, TimeInterval,
     UnixMillis,
 };
 
-/// Limit for label values in notifications. The group is identified by the complete values.
+/// Maximum length of a label value in a notification. The group key uses the untruncated values.
 const LABEL_BYTES_MAX: usize = 256;
 
 /// A route and its child routes.
 #[derive(Debug, Clone)]
 pub struct Route {
-    /// All matchers must match an alert. The root has none, so it matches every alert.
+    /// An alert must satisfy all matchers. The root has no matchers, so it matches every alert.
     pub matchers: Vec<Matcher>,
     /// A condition on the output fields that must match too.
     pub condition: Option<Arc<SearchCondition>>,
-    /// If there are any active intervals, the route is muted outside of them.
+    /// If not empty, the route is muted outside these intervals.
     pub active_time_intervals: Vec<Arc<TimeInterval>>,
     /// The route is muted in these intervals. A muted route matches as usual, but does not notify
     /// its receiver.
     pub mute_time_intervals: Vec<Arc<TimeInterval>>,
-    /// Receiver of alerts that no child matches.
+    /// The receiver for alerts that no child matches.
     pub receiver: Text,
-    /// How findings are grouped; `None` if each finding gets a notification of its own.
+    /// How findings are grouped, or `None` if each finding gets its own notification.
     pub group_by: Option<GroupBy>,
-    /// Whether people read the receiver, and get one thread for each incident group.
+    /// Whether the receiver is read by people, who get one thread per incident group.
     pub incidents: bool,
-    /// `continue`: whether the following siblings are evaluated after this route has matched.
+    /// `continue`: whether to keep evaluating siblings after this route matches.
     pub continue_matching: bool,
-    /// Child routes in the order of evaluation.
+    /// Child routes in evaluation order.
     pub children: Vec<Route>,
 }
 
-/// How the findings of a route are grouped, and the timers of the groups.
+/// A route's grouping labels and timers.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct GroupBy {
-    /// `rule`, `priority`, `hostname`, `source`, `tags` or names of output fields. Findings with
-    /// equal values form a group. A missing label counts as empty.
+    /// `rule`, `priority`, `hostname`, `source`, `tags` or output field names. Findings with equal
+    /// values form a group. A missing label is treated as empty.
     pub labels: Vec<Text>,
     /// `group_wait`: delay between the first finding and the first notification.
     pub wait_ms: u64,
@@ -57,16 +57,16 @@ pub struct GroupBy {
     pub repeat_interval_ms: u64,
 }
 
-/// The receivers of an alert.
+/// The result of routing an alert.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Targets {
-    /// The receivers in the order of the tree, each once.
+    /// The receivers in tree order, without duplicates.
     pub receivers: Vec<Target>,
-    /// Time interval that mutes the selected routes, if no receiver is left.
+    /// The time interval that muted the selected routes, if all of them were muted.
     pub muted_by: Option<Text>,
 }
 
-/// What a route does with an alert.
+/// The result of evaluating one route against an alert.
 #[derive(Debug, Clone, PartialEq)]
 pub enum RouteResult {
     /// The route selects its receiver.
@@ -77,7 +77,7 @@ pub enum RouteResult {
     ChildMatched,
     /// This matcher or condition does not match.
     NotMatched(String),
-    /// An earlier sibling matched, which has no `continue`.
+    /// An earlier sibling without `continue` matched.
     NotReached,
 }
 
@@ -97,7 +97,7 @@ impl Route {
         }
     }
 
-    /// Returns the receivers that are notified about the alert at this time.
+    /// Returns the receivers to notify about the alert at time `now`.
     pub fn targets(&self, alert: &Alert, now: UnixMillis) -> Targets {
         let mut receivers: Vec<Target> = Vec::new();
         let mut muted_by = None;
@@ -106,7 +106,7 @@ impl Route {
                 muted_by.get_or_insert_with(|| interval.clone());
             } else if !receivers
                 .iter()
-                .any(|known| known.receiver == route.receiver)
+                .any(|target| target.receiver == route.receiver)
             {
                 receivers.push(route.target(alert));
             }
@@ -118,13 +118,12 @@ impl Route {
         }
     }
 
-    /// Returns this route and all routes below it, each with the conditions on its path from the
-    /// root. Children come before their parent, which selects its receiver only if no child
-    /// matches.
+    /// Returns this route and its descendants, each with the conditions on its path from the root.
+    /// Children come before their parent, which selects its receiver only if no child matches.
     pub fn all(&self) -> Vec<(Vec<String>, &Self)> {
         let path = vec![self.conditions()];
-        let below = self.children.iter().flat_map(Self::all);
-        let mut all: Vec<_> = below
+        let descendants = self.children.iter().flat_map(Self::all);
+        let mut all: Vec<_> = descendants
             .map(|(rest, route)| ([&*path, &*rest].concat(), route))
             .collect();
         all.push((path, self));
@@ -137,34 +136,31 @@ impl Route {
             return false;
         }
 
-        let mut is_taken = false;
+        let mut has_matching_child = false;
         for child in &self.children {
             if child.select(alert, visit) {
-                is_taken = true;
+                has_matching_child = true;
                 if !child.continue_matching {
                     break;
                 }
             }
         }
-        if !is_taken {
+        if !has_matching_child {
             visit(self);
         }
         true
     }
 
-    /// Returns what each route does with the alert, in the order of the tree. Each result comes
-    /// with the conditions on the path from the root, and with the receiver. The children of a
-    /// route that does not match are left out.
+    /// Returns each route's result for the alert in tree order, along with the conditions on its
+    /// path from the root and its receiver. Children of non-matching routes are omitted.
     pub fn explain(&self, alert: &Alert, now: UnixMillis) -> Vec<(Vec<String>, Text, RouteResult)> {
         let mut results = Vec::new();
-        self.explain_below(alert, now, &[], &mut results);
+        self.explain_subtree(alert, now, &[], &mut results);
         results
     }
 
-    /// Appends the results of this route and its children. Returns whether this route matches.
-    /// Each result has the path of a route (its conditions and those of its `parents`), its
-    /// receiver, and what it did with the alert.
-    fn explain_below(
+    /// Appends the results for this route and its descendants. Returns whether this route matches.
+    fn explain_subtree(
         &self,
         alert: &Alert,
         now: UnixMillis,
@@ -173,7 +169,7 @@ impl Route {
     ) -> bool {
         let path = [parents, &[self.conditions()]].concat();
 
-        // A matching route is first entered as `ChildMatched`, and corrected if no child matches.
+        // Record a matching route as `ChildMatched` for now, and fix it up if no child matches.
         let own_index = results.len();
         let mismatch = self
             .mismatch(alert)
@@ -189,14 +185,14 @@ impl Route {
         }
 
         let mut has_matching_child = false;
-        let mut skips_later_children = false;
+        let mut skip_remaining = false;
         for child in &self.children {
-            if skips_later_children {
+            if skip_remaining {
                 let path = [&*path, &[child.conditions()]].concat();
                 results.push((path, child.receiver.clone(), RouteResult::NotReached));
-            } else if child.explain_below(alert, now, &path, results) {
+            } else if child.explain_subtree(alert, now, &path, results) {
                 has_matching_child = true;
-                skips_later_children = !child.continue_matching;
+                skip_remaining = !child.continue_matching;
             }
         }
 
@@ -211,13 +207,13 @@ impl Route {
         true
     }
 
-    /// Returns the first matcher or the condition that does not match.
+    /// Returns the first matcher or condition that doesn't match.
     fn mismatch(&self, alert: &Alert) -> Option<&dyn fmt::Display> {
         if let Some(matcher) = self.matchers.iter().find(|matcher| !matcher.matches(alert)) {
             return Some(matcher);
         }
         match self.condition.as_deref() {
-            Some(condition) if !condition.holds(alert) => Some(condition),
+            Some(condition) if !condition.matches_alert(alert) => Some(condition),
             Some(_) | None => None,
         }
     }
@@ -245,7 +241,7 @@ impl Route {
         let audience = if self.incidents {
             Audience::People
         } else {
-            Audience::Programs
+            Audience::Integrations
         };
 
         Target {
@@ -255,7 +251,7 @@ impl Route {
         }
     }
 
-    /// Returns the group of the alert. Its key follows from receiver, conditions and label values.
+    /// Returns the alert's group, keyed by the receiver, conditions and label values.
     fn grouping(&self, group_by: &GroupBy, alert: &Alert) -> Grouping {
         let labels: Vec<(Text, Text)> = group_by
             .labels
@@ -264,21 +260,21 @@ impl Route {
             .collect();
 
         let conditions = self.conditions();
-        let texts = labels
+        let key_parts = labels
             .iter()
             .flat_map(|(name, value)| [name, value])
             .map(AsRef::as_ref);
-        let key = GroupKey(hash_texts(
+        let key = GroupKey(hash_strings(
             0,
-            [&*self.receiver, &conditions].into_iter().chain(texts),
+            [&*self.receiver, &conditions].into_iter().chain(key_parts),
         ));
 
-        let shown = |text: Text| text[..text.floor_char_boundary(LABEL_BYTES_MAX)].into();
+        let truncate = |text: Text| text[..text.floor_char_boundary(LABEL_BYTES_MAX)].into();
         Grouping {
             key,
             labels: labels
                 .into_iter()
-                .map(|(name, value)| (name, shown(value)))
+                .map(|(name, value)| (name, truncate(value)))
                 .collect(),
             wait_ms: group_by.wait_ms,
             interval_ms: group_by.interval_ms,
@@ -301,19 +297,19 @@ impl Route {
 pub struct InhibitRule {
     pub source: Vec<Matcher>,
     pub target: Vec<Matcher>,
-    /// Labels that must be equal in both.
+    /// Labels that must be equal in the source and target alerts.
     pub equal: Vec<Text>,
-    /// Whether a label that both lack is equal, as in Alertmanager.
+    /// Whether a label missing from both alerts counts as equal, as in Alertmanager.
     pub equal_if_missing: bool,
     /// How long a source alert is active.
     pub for_ms: u64,
 }
 
 impl InhibitRule {
-    /// Evaluates the rule. Returns `None` if the alert is neither source nor target.
+    /// Evaluates the rule. Returns `None` if the alert is neither a source nor a target.
     ///
-    /// The kind of sender is part of the key: an alert that anybody can post must not inhibit an
-    /// alert of an agent.
+    /// The key includes the sender kind, because an alert that anyone can post must not inhibit an
+    /// agent's alert.
     pub fn evaluate(&self, alert: &Alert, sender: SenderKind) -> Option<Inhibition> {
         let matches = |matchers: &[Matcher]| matchers.iter().all(|matcher| matcher.matches(alert));
         let is_source = matches(&self.source);
@@ -328,9 +324,6 @@ impl InhibitRule {
             .chain(&self.target)
             .map(ToString::to_string);
 
-        // A source inhibits the targets with the same key: the same inhibition rule (its
-        // conditions), and the same values of the labels in `equal`. A missing label has an empty
-        // value, which counts as equal only with `equal_if_missing`.
         let values: Vec<String> = self
             .equal
             .iter()
@@ -340,12 +333,12 @@ impl InhibitRule {
             return None;
         }
 
-        let texts: Vec<String> = conditions.chain(values).collect();
-        let key = InhibitionKey(hash_texts(
+        let key_parts: Vec<String> = conditions.chain(values).collect();
+        let key = InhibitionKey(hash_strings(
             0,
             [sender.name()]
                 .into_iter()
-                .chain(texts.iter().map(String::as_str)),
+                .chain(key_parts.iter().map(String::as_str)),
         ));
         Some(Inhibition {
             key,
@@ -355,7 +348,7 @@ impl InhibitRule {
     }
 }
 
-/// The value of a label; empty if the alert does not have it. Some versions of Falco send `<NA>`
+/// Returns a label's value, or an empty string if it is missing. Some Falco versions send `<NA>`
 /// for a missing field.
 fn label(alert: &Alert, name: &str) -> Text {
     match name {
@@ -458,12 +451,12 @@ mod tests {
         assert_eq!(
             root.targets(&alert("Y", Priority::Debug, "h"), NOW)
                 .receivers,
-            [Target::alone("default")]
+            [Target::ungrouped("default")]
         );
     }
 
     #[test]
-    fn receiver_of_two_routes_is_notified_once() {
+    fn receiver_selected_twice_is_notified_once() {
         let both = vec![
             route(&[], "audit", true, Vec::new()),
             route(&[], "audit", true, Vec::new()),
@@ -472,12 +465,10 @@ mod tests {
         assert_eq!(
             root.targets(&alert("Y", Priority::Debug, "h"), NOW)
                 .receivers,
-            [Target::alone("audit")]
+            [Target::ungrouped("audit")]
         );
     }
 
-    /// The only route groups by the labels `rule` and `fd.name`. `group` routes an alert with this
-    /// rule and host name, and returns the group that it gets.
     #[test]
     fn findings_with_equal_labels_share_a_group() {
         let labels = vec!["rule".into(), "fd.name".into()];
@@ -499,7 +490,7 @@ mod tests {
                 .unwrap()
         };
 
-        // The host is not a label of the group, but the rule is. A missing field is an empty label.
+        // The route groups by rule but not by host. A missing field becomes an empty label.
         assert_eq!(group("A", "web-1"), group("A", "web-2"));
         assert_ne!(group("A", "web-1").key, group("B", "web-1").key);
         assert_eq!(
@@ -508,10 +499,9 @@ mod tests {
         );
     }
 
-    /// Routes an alert of the rule `A` with the priority error, from the host `web` and without
-    /// fields. `chat` matches, but the interval `night` always mutes it. `shells` needs a field
-    /// that the alert lacks. `pager` matches and its child does not, so it is selected and ends the
-    /// search.
+    /// `chat` matches but is muted by the `night` interval. `shells` requires a field that the
+    /// alert doesn't have. `pager` matches and its child doesn't, so `pager` is selected and
+    /// evaluation stops.
     #[test]
     fn explanation_has_a_reason_for_each_route() {
         let condition = SearchCondition::parse("proc.name = sh").unwrap();
@@ -524,8 +514,6 @@ mod tests {
             periods: Vec::new(),
         });
 
-        // The arguments of `route` are matchers, receiver, whether later routes are tried after a
-        // match, and children.
         let database = route(&["hostname =~ db.*"], "databases", false, Vec::new());
         let root = Route::root(
             "default".into(),
@@ -548,23 +536,21 @@ mod tests {
             ],
         );
 
-        // Each line has the receiver of a route, the conditions from the root down to that route,
-        // and what the route did with the alert.
         let alert = alert("A", Priority::Error, "web");
         let results = root.explain(&alert, NOW);
         let results: Vec<_> = results
             .iter()
-            .map(|(path, to, result)| format!("{to} {path:?} {result:?}"))
+            .map(|(path, receiver, result)| format!("{receiver} {path:?} {result:?}"))
             .collect();
         expect_test::expect![[r#"
             default [""] ChildMatched
             chat ["", ""] Muted("night")
             shells ["", "rule = A, proc.name = sh"] NotMatched("proc.name = sh")
-            pager ["", "rule = A, priority <= error"] Selected(Target { receiver: "pager", audience: Programs, group: None })
+            pager ["", "rule = A, priority <= error"] Selected(Target { receiver: "pager", audience: Integrations, group: None })
             databases ["", "rule = A, priority <= error", "hostname =~ db.*"] NotMatched("hostname =~ db.*")
             rest ["", ""] NotReached"#]].assert_eq(&results.join("\n"));
 
-        // `all` lists children before their parent. The number is the length of the path.
+        // `all` lists children before their parent. The number is the path length.
         let all: Vec<_> = root
             .all()
             .into_iter()
@@ -586,7 +572,7 @@ mod tests {
         assert_eq!(
             root.targets(&alert, NOW),
             Targets {
-                receivers: vec![Target::alone("pager")],
+                receivers: vec![Target::ungrouped("pager")],
                 muted_by: None
             }
         );
@@ -619,10 +605,10 @@ mod tests {
             equal_if_missing: false,
             for_ms: 5,
         };
-        let by = |sender, rule_name, hostname| {
+        let evaluate_from = |sender, rule_name, hostname| {
             rule.evaluate(&alert(rule_name, Priority::Error, hostname), sender)
         };
-        let evaluate = |rule_name, hostname| by(SenderKind::Agent, rule_name, hostname);
+        let evaluate = |rule_name, hostname| evaluate_from(SenderKind::Agent, rule_name, hostname);
         let (source, target) = (evaluate("A", "h").unwrap(), evaluate("B", "h").unwrap());
         assert_eq!((source.source_for_ms, source.is_target), (Some(5), true));
         assert_eq!(
@@ -630,18 +616,18 @@ mod tests {
             (None, true, source.key)
         );
         assert_ne!(evaluate("B", "other").unwrap().key, source.key);
-        assert_ne!(by(SenderKind::HttpInput, "A", "h").unwrap().key, target.key);
+        assert_ne!(
+            evaluate_from(SenderKind::HttpInput, "A", "h").unwrap().key,
+            target.key
+        );
         assert_eq!(evaluate("C", "h"), None);
     }
 
-    /// An inhibition rule connects alerts that have equal values of `rule` and of a second label,
-    /// which this alert lacks. `evaluate` returns `None` if the alert takes no part in the
-    /// inhibition.
     #[test]
-    fn label_that_both_alerts_lack_connects_them_only_if_configured() {
+    fn missing_labels_are_equal_only_if_configured() {
         let matchers = |text: &str| vec![Matcher::parse(text).unwrap()];
 
-        // All the ways in which an alert can lack a label.
+        // Every way that a label can be missing.
         let missing = [
             None,
             Some(FieldValue::Missing),
@@ -654,12 +640,12 @@ mod tests {
                     .iter()
                     .map(|value| (label.into(), value.clone()))
                     .collect();
-                let without = Alert {
+                let unlabeled = Alert {
                     fields,
                     ..alert("A", Priority::Error, "")
                 };
 
-                // The alert matches both sides of the rule, so only the missing label decides.
+                // The alert matches both sides of the rule, so only the missing label matters.
                 let evaluate = |equal_if_missing| {
                     let (source, target) = (matchers("rule = A"), matchers("priority <= error"));
                     let equal = vec!["rule".into(), label.into()];
@@ -670,7 +656,7 @@ mod tests {
                         equal_if_missing,
                         for_ms: 5,
                     }
-                    .evaluate(&without, SenderKind::Agent)
+                    .evaluate(&unlabeled, SenderKind::Agent)
                 };
                 assert_eq!(evaluate(false), None, "{label} {value:?}");
                 assert!(evaluate(true).is_some(), "{label} {value:?}");

@@ -13,7 +13,7 @@ use crate::{Sender, StoredAlert, UnixMillis};
 pub struct Router {
     /// The top-level route, which matches every alert.
     pub root: Route,
-    /// Rules by which an active alert mutes other alerts.
+    /// Rules that let an active alert suppress other alerts.
     pub inhibit_rules: Vec<InhibitRule>,
 }
 
@@ -32,7 +32,7 @@ impl Router {
     ) -> Result<StoredAlert, ConvertError> {
         message.truncate();
 
-        // The processes are stored apart from the rest of the alert.
+        // Processes are stored separately from the rest of the alert.
         let processes = v1::AlertProcesses {
             processes: std::mem::take(&mut message.processes),
         };

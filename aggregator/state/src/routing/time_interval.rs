@@ -8,28 +8,28 @@ use tiercel_alert::Text;
 
 use crate::UnixMillis;
 
-/// A named time interval: any of its periods.
+/// A named time interval, defined as the union of its periods.
 #[derive(Debug, Clone, PartialEq)]
 pub struct TimeInterval {
-    /// Name, as routes refer to it.
+    /// The name that routes refer to.
     pub name: Text,
     pub periods: Vec<Period>,
 }
 
-/// A recurring period. A time is in the period if each of its parts, such as the weekday, is in one
-/// of the ranges for that part. A part without ranges does not restrict the time.
+/// A recurring period. A time matches if each of its components, such as the weekday, falls in one
+/// of the corresponding ranges. An empty list of ranges matches anything.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Period {
     /// Minutes of the day.
     pub times: Vec<Range<i16>>,
     /// Days of the week; Sunday is 0.
     pub weekdays: Vec<RangeInclusive<i16>>,
-    /// Days of the month; -1 is the last one.
+    /// Days of the month; -1 is the last day.
     pub days_of_month: Vec<RangeInclusive<i16>>,
     /// Months; January is 1.
     pub months: Vec<RangeInclusive<i16>>,
     pub years: Vec<RangeInclusive<i16>>,
-    /// Where the times apply.
+    /// The time zone that the ranges are evaluated in.
     pub time_zone: TimeZone,
 }
 
@@ -47,7 +47,7 @@ impl TimeInterval {
 }
 
 impl Period {
-    /// Returns a period without restrictions.
+    /// Returns a period that matches any time.
     pub fn always() -> Self {
         Self {
             times: Vec::new(),
@@ -64,16 +64,16 @@ impl Period {
         let weekday = i16::from(time.weekday().to_sunday_zero_offset());
 
         (self.times.is_empty() || self.times.iter().any(|range| range.contains(&minute)))
-            && admits(&self.weekdays, weekday)
-            && self.admits_day_of_month(time)
-            && admits(&self.months, i16::from(time.month()))
-            && admits(&self.years, time.year())
+            && matches_ranges(&self.weekdays, weekday)
+            && self.matches_day_of_month(time)
+            && matches_ranges(&self.months, i16::from(time.month()))
+            && matches_ranges(&self.years, time.year())
     }
 
-    fn admits_day_of_month(&self, time: &ZonedDateTime) -> bool {
+    fn matches_day_of_month(&self, time: &ZonedDateTime) -> bool {
         let today = i16::from(time.day());
         let month_length = i16::from(time.days_in_month());
-        // A negative day counts from the end of the month, but not further back than its first day.
+        // A negative day counts back from the end of the month and is clamped to the first day.
         let from_start = |day: i16| {
             if day < 0 {
                 (month_length + 1 + day).max(1)
@@ -90,8 +90,8 @@ impl Period {
     }
 }
 
-/// Whether the value is in one of the ranges, or there are no ranges.
-fn admits(ranges: &[RangeInclusive<i16>], value: i16) -> bool {
+/// Returns whether `value` is in any of the ranges. An empty list matches anything.
+fn matches_ranges(ranges: &[RangeInclusive<i16>], value: i16) -> bool {
     ranges.is_empty() || ranges.iter().any(|range| range.contains(&value))
 }
 
@@ -102,9 +102,9 @@ mod tests {
     #[test]
     #[expect(
         clippy::single_range_in_vec_init,
-        reason = "a list of ranges with one element"
+        reason = "a one-element list of ranges is intended"
     )]
-    fn period_contains_times_of_its_time_zone() {
+    fn period_is_evaluated_in_its_time_zone() {
         let all = Period::always();
         let berlin = TimeZone::get("Europe/Berlin").unwrap();
 

@@ -3,20 +3,21 @@
 use serde::{Deserialize, Serialize};
 use tiercel_proto::AlertId;
 
-use crate::collections::expiring::Expiring;
-use crate::collections::shares::{ShareLimits, Shares};
+use crate::collections::expiring::ExpiringMap;
+use crate::collections::quotas::{QuotaLimits, Quotas};
 use crate::{Inhibition, InhibitionKey, Sender, StoredAlert, UnixMillis};
 
-/// Limits for the number of source alerts. A source beyond the share of its sender inhibits nothing.
-const LIMITS: ShareLimits = ShareLimits {
+/// Limits on the number of source alerts. A source over its sender's quota doesn't inhibit
+/// anything.
+const LIMITS: QuotaLimits = QuotaLimits {
     pool: 10_000,
     sender: 5_000,
 };
 
 impl Inhibition {
-    /// Whether the alert is both source and target of the rule. Such alerts do not inhibit each
-    /// other, as in Alertmanager: one of them must trigger a notification.
-    fn is_both(&self) -> bool {
+    /// As in Alertmanager, alerts that match both sides of a rule don't inhibit each other, because
+    /// one of them must trigger a notification.
+    fn is_source_and_target(&self) -> bool {
         self.is_target && self.source_for_ms.is_some()
     }
 }
@@ -24,8 +25,8 @@ impl Inhibition {
 /// Active source alerts, by key and whether they are targets too.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub(crate) struct InhibitionSources {
-    sources: Expiring<(InhibitionKey, bool), Source>,
-    shares: Shares,
+    sources: ExpiringMap<(InhibitionKey, bool), Source>,
+    quotas: Quotas,
 }
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -35,21 +36,22 @@ struct Source {
 }
 
 impl InhibitionSources {
-    /// Stores the alert for each rule whose source it is. Returns for how many there was no room.
+    /// Records the alert under each rule that it matches as a source. Returns the number of entries
+    /// dropped because of the quota.
     pub(crate) fn record(&mut self, id: AlertId, alert: &StoredAlert, now: UnixMillis) -> u64 {
         let mut dropped = 0;
         for inhibition in alert.inhibitions.iter() {
             let Some(for_ms) = inhibition.source_for_ms else {
                 continue;
             };
-            let key = (inhibition.key, inhibition.is_both());
+            let key = (inhibition.key, inhibition.is_source_and_target());
             let sender = alert.originator();
 
-            // An alert that only prolongs an active source takes no further room.
+            // Extending an active source doesn't use additional quota.
             let sender = match self.sources.remove(key) {
                 Some(earlier) => earlier.sender,
-                None if self.shares.has_room(&sender, LIMITS) => {
-                    self.shares.charge(&sender, 1);
+                None if self.quotas.has_room(&sender, LIMITS) => {
+                    self.quotas.charge(&sender, 1);
                     sender
                 }
                 None => {
@@ -66,16 +68,16 @@ impl InhibitionSources {
     }
 
     /// Returns the active source that inhibits the alert.
-    pub(crate) fn source_of(&self, alert: &StoredAlert, now: UnixMillis) -> Option<AlertId> {
+    pub(crate) fn inhibited_by(&self, alert: &StoredAlert, now: UnixMillis) -> Option<AlertId> {
         alert
             .inhibitions
             .iter()
             .filter(|inhibition| inhibition.is_target)
             .find_map(|inhibition| {
-                if let Some(only_source) = self.sources.get((inhibition.key, false), now) {
-                    return Some(only_source.alert);
+                if let Some(source) = self.sources.get((inhibition.key, false), now) {
+                    return Some(source.alert);
                 }
-                if inhibition.is_both() {
+                if inhibition.is_source_and_target() {
                     return None;
                 }
                 Some(self.sources.get((inhibition.key, true), now)?.alert)
@@ -84,7 +86,7 @@ impl InhibitionSources {
 
     pub(crate) fn expire(&mut self, now: UnixMillis) {
         while let Some(source) = self.sources.take_expired(now) {
-            self.shares.release(&source.sender, 1);
+            self.quotas.release(&source.sender, 1);
         }
     }
 

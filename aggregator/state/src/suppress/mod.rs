@@ -1,4 +1,4 @@
-//! Reasons not to notify about an alert.
+//! Notification suppression: inhibition, rate limits and silences.
 
 pub(crate) mod inhibition;
 pub(crate) mod rate_limits;

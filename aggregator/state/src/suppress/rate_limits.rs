@@ -1,41 +1,40 @@
-//! Rate limits for notifications. Each rule has a limit, of which one sender and one resource get
-//! only a share, so that none of them can use it up. A reserve of the same size is for resources
-//! without a recent notification.
+//! Notification rate limits. Each rule has a limit, and each sender or resource gets only a
+//! fraction of it, so no single one can exhaust it. A reserve of the same size is kept for
+//! resources that haven't had a recent notification.
 //!
-//! The limits are token buckets of the same size, and a share is a price. A notification takes one
-//! token from the bucket of its rule, but two from the bucket of its sender. So one sender gets at
-//! most half as many notifications as the rule.
+//! All limits are token buckets of the same size, and fractions are implemented as higher costs. A
+//! notification takes one token from its rule's bucket but two from its sender's, so a single
+//! sender gets at most half of the rule's notifications.
 //!
-//! Each kind of sender has its own limits, because clients of the HTTP input can have any number of
-//! addresses.
+//! Each sender kind has its own limits, because HTTP input clients can use any number of addresses.
 
 use serde::{Deserialize, Serialize};
 use tiercel_alert::Priority;
 
-use crate::collections::expiring::Expiring;
-use crate::keys::hash_texts;
+use crate::collections::expiring::ExpiringMap;
+use crate::keys::hash_strings;
 use crate::{Policy, StoredAlert, UnixMillis};
 
-/// One sender gets at most half of the limit of a rule.
-const SENDER_PRICE: u64 = 2;
-/// One resource of a sender gets at most a quarter of the limit of a rule.
-const RESOURCE_PRICE: u64 = 4;
-/// Limit of a sender for all rules, as a multiple of the limit of one rule: senders can invent rule
-/// names.
+/// A sender gets at most half of a rule's limit.
+const SENDER_COST: u64 = 2;
+/// Each of a sender's resources gets at most a quarter of a rule's limit.
+const RESOURCE_COST: u64 = 4;
+/// A sender's limit across all rules, as a multiple of the per-rule limit. This is needed because
+/// senders can make up rule names.
 const RULES_PER_SENDER: u64 = 10;
 
-/// Limit for buckets, at about 150 bytes each. A notification uses five, so this is enough for
-/// 13,000 notifications within the time that an empty bucket needs to be full. Beyond it the bucket
-/// that is full first is evicted.
+/// Maximum number of buckets, at about 150 bytes each. A notification uses five, so this allows
+/// 13,000 notifications in the time it takes an empty bucket to refill. Past this limit, the bucket
+/// closest to full is evicted.
 const BUCKETS_MAX: usize = 65_536;
 
 const MINUTE_US: u64 = 60_000_000;
 
-/// Buckets that are not full. A full bucket contains no information and is removed.
+/// Buckets that are not full. A missing bucket is treated as full, so full buckets are removed.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub(crate) struct RateLimits {
-    /// When each bucket is full again, in microseconds.
-    full_at: Expiring<(BucketKey, Pool), u64>,
+    /// When each bucket will be full again, in microseconds.
+    full_at: ExpiringMap<(BucketKey, Pool), u64>,
 }
 
 /// Hash of the rule, sender and resource that a bucket limits.
@@ -44,79 +43,75 @@ pub(crate) struct RateLimits {
 struct BucketKey(u128);
 
 impl BucketKey {
-    fn of<'a>(texts: impl IntoIterator<Item = &'a str>) -> Self {
-        Self(hash_texts(0, texts))
+    fn new<'a>(parts: impl IntoIterator<Item = &'a str>) -> Self {
+        Self(hash_strings(0, parts))
     }
 }
 
-/// What the tokens of a bucket are for.
+/// The purpose of a bucket's tokens.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) enum Pool {
     /// Any notification.
     Limit,
-    /// Notifications for which the limit has no tokens.
+    /// Notifications sent after the regular limit is exhausted.
     Reserve,
-    /// A bucket that each notification about the resource empties. While it is not full, the
-    /// resource gets nothing from the reserve.
+    /// Drained by every notification about the resource. The resource can't use the reserve until
+    /// this bucket has refilled.
     Recent,
     /// Like `Recent`, but for critical alerts, so that less severe alerts do not hide them.
     RecentCritical,
 }
 
-/// An alert above a rate limit, as a summary counts it.
+/// Details about a rate-limited alert, for use in its summary.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct RateLimited {
-    /// Whether the sender has exceeded its limit across all rules, which then share one summary.
+    /// Whether the sender has exceeded its limit across all rules. If so, its rules share one
+    /// summary.
     pub(crate) is_sender_wide: bool,
     /// Whether there was a recent notification about the resource.
     pub(crate) is_notified: bool,
 }
 
-/// What a notification costs in one bucket.
+/// The cost of a notification in one bucket.
 #[derive(Debug, Clone, Copy)]
 struct Charge {
     bucket: (BucketKey, Pool),
-    /// The time in which the bucket regains the tokens.
-    price_us: u64,
+    /// How long the bucket takes to regain the tokens.
+    cost_us: u64,
 }
 
-/// The two ways to pay for a notification. It needs all charges of `limit` or all of `reserve`.
+/// The two ways to pay for a notification: all charges in `limit` or, failing that, all charges in
+/// `reserve`.
 struct Charges {
     limit: [Charge; 4],
     reserve: [Charge; 4],
-    /// The charge against the limit of the sender for all rules. Both `limit` and `reserve` contain
-    /// this charge.
+    /// The charge against the sender's limit across all rules. Included in both `limit` and
+    /// `reserve`.
     all_rules: Charge,
-    /// The bucket that shows a recent notification about the resource, which is part of `reserve`.
+    /// The charge that fails if the resource had a recent notification. Included in `reserve`.
     recent: Charge,
 }
 
 impl Charges {
-    /// Lists what a notification about the alert costs in each token bucket. It is paid either from
-    /// all buckets of `limit` or, failing that, from all buckets of `reserve`.
-    /// Prices are times: `token_us` is the time in which a bucket regains one token, and `size_us`
-    /// the time in which an empty bucket becomes full. A higher price means a smaller share of the
-    /// limit.
+    /// Computes the charges for a notification about the alert. Costs are durations: `token_us` is
+    /// the time to regain one token, and `size_us` is the time to refill an empty bucket.
     fn new(alert: &StoredAlert, token_us: u64, size_us: u64) -> Self {
-        // A rule has a bucket, and so has each sender and each resource under that rule. `any_rule`
-        // limits a sender across all rules. Different kinds of senders share no buckets.
         let originator = alert.originator();
         let kind = originator.kind.name();
         let name = &*originator.name;
-        let rule = BucketKey::of([&*alert.rule, kind]);
-        let sender = BucketKey::of([&*alert.rule, kind, name]);
-        let resource = BucketKey::of([&*alert.rule, kind, name, &*alert.resource]);
-        let any_rule = BucketKey::of(["", kind, name]);
+        let rule = BucketKey::new([&*alert.rule, kind]);
+        let sender = BucketKey::new([&*alert.rule, kind, name]);
+        let resource = BucketKey::new([&*alert.rule, kind, name, &*alert.resource]);
+        let any_rule = BucketKey::new(["", kind, name]);
 
-        let charge = |key, pool, price_us| Charge {
+        let charge = |key, pool, cost_us| Charge {
             bucket: (key, pool),
-            price_us,
+            cost_us,
         };
         let all_rules = charge(any_rule, Pool::Limit, token_us / RULES_PER_SENDER);
 
-        // A price of `size_us` needs a full bucket. So the reserve is only for a resource without a
-        // recent notification. Critical and more severe alerts have a bucket of their own, so that
-        // other alerts do not hide them.
+        // A cost of `size_us` requires a full bucket, which restricts the reserve to resources
+        // without a recent notification.
         let recent = if alert.priority <= Priority::Critical {
             charge(resource, Pool::RecentCritical, size_us)
         } else {
@@ -126,12 +121,8 @@ impl Charges {
         Self {
             limit: [
                 charge(rule, Pool::Limit, token_us),
-                charge(sender, Pool::Limit, size_us.min(token_us * SENDER_PRICE)),
-                charge(
-                    resource,
-                    Pool::Limit,
-                    size_us.min(token_us * RESOURCE_PRICE),
-                ),
+                charge(sender, Pool::Limit, size_us.min(token_us * SENDER_COST)),
+                charge(resource, Pool::Limit, size_us.min(token_us * RESOURCE_COST)),
                 all_rules,
             ],
             reserve: [
@@ -154,14 +145,12 @@ impl RateLimits {
         now: UnixMillis,
         policy: &Policy,
     ) -> Result<(), RateLimited> {
-        // Tokens are measured by the time in which a bucket regains them.
+        // Tokens are measured in refill time.
         let token_us = MINUTE_US.div_ceil(u64::from(policy.rule_rate_per_minute.max(1)));
         let size_us = token_us * u64::from(policy.rule_burst);
         let charges = Charges::new(alert, token_us, size_us);
 
-        // `pay` changes nothing yet. It returns when the bucket would be full again after the
-        // charge, or `None` if the bucket has too few tokens. A reserve can pay if the limit
-        // cannot.
+        // `pay` is a dry run. The buckets are updated only if every charge succeeds.
         let pay = |charge: Charge| Some((charge.bucket, self.full_after(charge, now, size_us)?));
         let pay_all =
             |charges: [Charge; 4]| charges.into_iter().map(pay).collect::<Option<Vec<_>>>();
@@ -172,13 +161,13 @@ impl RateLimits {
             });
         };
 
-        // Also empty the resource's `Recent` bucket. Until it has refilled, the resource counts as
-        // recently notified and gets nothing from the reserve.
-        let emptied = (
+        // Also drain the resource's `Recent` bucket, which locks it out of the reserve until the
+        // bucket refills.
+        let drained = (
             charges.recent.bucket,
             microseconds(now).saturating_add(size_us),
         );
-        for (bucket, full_at) in paid.into_iter().chain([emptied]) {
+        for (bucket, full_at) in paid.into_iter().chain([drained]) {
             let expires_at = UnixMillis(full_at.div_ceil(1_000));
             self.full_at
                 .insert(bucket, expires_at, full_at, BUCKETS_MAX);
@@ -192,14 +181,14 @@ impl RateLimits {
         let now_us = microseconds(now);
         let latest = now_us.saturating_add(size_us);
 
-        // If the bucket needs longer to fill than an empty one would, it was drained under an
+        // If the bucket would take longer to refill than an empty one, it was drained under an
         // earlier configuration. Treat it as full.
         let full_at = match self.full_at.get(charge.bucket, now) {
             Some(full_at) if *full_at <= latest => now_us.max(*full_at),
             Some(_) | None => now_us,
         };
 
-        let full_at = full_at.saturating_add(charge.price_us);
+        let full_at = full_at.saturating_add(charge.cost_us);
         (full_at <= latest).then_some(full_at)
     }
 
@@ -239,13 +228,9 @@ mod tests {
     proptest! {
         #![proptest_config(ProptestConfig::with_cases(64))]
 
-        /// Over any period, each rule, sender and resource gets at most its share.
-        ///
-        /// The rule has a random `rate` per minute and `burst`. Each random alert is the pause
-        /// before it in milliseconds, one of six senders, and one of three resources of that
-        /// sender.
+        /// No rule, sender or resource ever exceeds its quota.
         #[test]
-        fn shares_are_never_exceeded(
+        fn quotas_are_never_exceeded(
             rate in 1_u32..6_000,
             burst in 4_u32..200,
             alerts in prop::collection::vec((0_u64..3_000, 0_usize..6, 0_usize..3), 1..600),
@@ -262,10 +247,9 @@ mod tests {
                 let granted = u64::from(rate_limits.take(&alert, now, &policy).is_ok());
                 by_sender[sender] += granted;
                 by_resource[sender][resource] += granted;
-                // `limit` is what the rule may have sent so far: its burst, and its rate since the
-                // start at 5 ms. The reserve grants as much again in total, but to one sender only
-                // one notification each time that a bucket has filled up. A sender gets half of
-                // the limit, and a resource a quarter.
+                // `limit` is the rule's allowance so far: its burst plus the tokens accrued since
+                // the start at 5ms. A sender gets half of it, and a resource a quarter. The reserve
+                // doubles the total, but gives each sender only one notification per bucket refill.
                 let limit = u64::from(burst) + (now.0 - 5) * u64::from(rate) / 60_000;
                 let from_reserve = limit / u64::from(burst);
                 prop_assert!(by_sender.iter().sum::<u64>() <= 2 * limit);
@@ -274,10 +258,10 @@ mod tests {
             }
         }
 
-        /// Fewer noisy senders than `burst` cannot prevent the first notification of another one,
-        /// whatever resources they invent.
+        /// Fewer than `burst` noisy senders can't block another sender's first notification, no
+        /// matter how many resources they make up.
         #[test]
-        fn first_finding_of_a_quiet_sender_is_notified(
+        fn noisy_senders_cannot_starve_a_quiet_one(
             rate in 1_u32..600,
             burst in 2_u32..40,
             seconds in 0_u64..40,
@@ -285,11 +269,11 @@ mod tests {
         ) {
             let policy = policy(rate, burst);
             let mut rate_limits = RateLimits::default();
-            let mut invented = 0;
+            let mut resource_count = 0;
             for second in 0..=seconds {
                 for sender in (1..burst).cycle().take(100) {
-                    invented += 1;
-                    let resource = format!("invented-{invented}").into();
+                    resource_count += 1;
+                    let resource = format!("invented-{resource_count}").into();
                     let noise = StoredAlert { resource, ..alert_from(&format!("noisy-{sender}"), "r") };
                     let _granted = rate_limits.take(&noise, UnixMillis(second * 1_000), &policy);
                 }
@@ -300,7 +284,7 @@ mod tests {
         }
     }
 
-    /// Takes tokens until there are none, and returns how many there were.
+    /// Takes tokens until they run out, and returns the number of notifications allowed.
     fn exhaust(
         rate_limits: &mut RateLimits,
         policy: &Policy,
@@ -315,22 +299,22 @@ mod tests {
     }
 
     #[test]
-    fn noisy_resource_does_not_hide_others_of_its_sender() {
+    fn noisy_resource_does_not_starve_its_siblings() {
         let (mut rate_limits, policy) = (RateLimits::default(), policy(60, 60));
-        let of = |resource: &str| StoredAlert {
+        let alert_on = |resource: &str| StoredAlert {
             resource: resource.into(),
             ..alert_from("web-1", "r")
         };
-        assert_eq!(exhaust(&mut rate_limits, &policy, |_| of("shop")), 15);
-        assert_eq!(exhaust(&mut rate_limits, &policy, |_| of("blog")), 15);
-        // The share of the sender is used up. The reserve has a notification for a resource without
-        // one.
-        assert_eq!(exhaust(&mut rate_limits, &policy, |_| of("shop")), 0);
-        assert_eq!(exhaust(&mut rate_limits, &policy, |_| of("mail")), 1);
+        assert_eq!(exhaust(&mut rate_limits, &policy, |_| alert_on("shop")), 15);
+        assert_eq!(exhaust(&mut rate_limits, &policy, |_| alert_on("blog")), 15);
+        // The sender's quota is exhausted, but the reserve allows one notification for a new
+        // resource.
+        assert_eq!(exhaust(&mut rate_limits, &policy, |_| alert_on("shop")), 0);
+        assert_eq!(exhaust(&mut rate_limits, &policy, |_| alert_on("mail")), 1);
     }
 
     #[test]
-    fn critical_alert_is_notified_after_many_less_severe_ones() {
+    fn less_severe_alerts_do_not_starve_a_critical_one() {
         let (mut rate_limits, policy) = (RateLimits::default(), policy(60, 60));
         assert_eq!(
             exhaust(&mut rate_limits, &policy, |_| alert_from("web-1", "r")),
@@ -344,17 +328,17 @@ mod tests {
     }
 
     #[test]
-    fn clients_of_the_http_input_do_not_limit_agents() {
+    fn http_input_clients_do_not_limit_agents() {
         let (mut rate_limits, policy) = (RateLimits::default(), policy(60, 60));
         let sender = |number: u32| Sender {
             kind: SenderKind::HttpInput,
             name: format!("fd00::{number:x}").into(),
         };
-        let posted = |number| StoredAlert {
+        let http_alert = |number| StoredAlert {
             sender: sender(number),
             ..alert_from("db-1", "r")
         };
-        assert_eq!(exhaust(&mut rate_limits, &policy, posted), 120);
+        assert_eq!(exhaust(&mut rate_limits, &policy, http_alert), 120);
         assert_eq!(
             exhaust(&mut rate_limits, &policy, |_| alert_from("db-1", "r")),
             15
@@ -362,7 +346,7 @@ mod tests {
     }
 
     #[test]
-    fn invented_rules_are_limited_together() {
+    fn sender_is_limited_across_rules() {
         let (mut rate_limits, policy) = (RateLimits::default(), policy(60, 60));
         assert_eq!(
             exhaust(&mut rate_limits, &policy, |number| alert_from(
@@ -388,7 +372,7 @@ mod tests {
     }
 
     #[test]
-    fn raised_limit_applies_at_once() {
+    fn raised_limit_applies_immediately() {
         let mut rate_limits = RateLimits::default();
         exhaust(&mut rate_limits, &policy(1, 60), |_| {
             alert_from("web-1", "r")

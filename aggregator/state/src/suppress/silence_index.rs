@@ -1,7 +1,7 @@
-//! Finds the few silences that can match an alert, so that all others cost nothing.
+//! An index that finds the few silences that could match an alert, so the rest can be skipped.
 //!
-//! Each member tests each alert against the silences. Most silences require that a field has a
-//! certain value, or that it begins with a certain text, so they are listed under that text.
+//! Every member checks every alert against the silences. Most silences require a field to have a
+//! specific value or prefix, so they are indexed by that string.
 
 use std::cmp::Reverse;
 
@@ -12,42 +12,46 @@ use uuid::Uuid;
 
 use crate::{Silence, StoredAlert};
 
-/// The keys of matchers that are neither output fields nor texts of a [`StoredAlert`].
+/// Matcher keys that are neither output fields nor string fields of [`StoredAlert`].
 const UNINDEXED_KEYS: [&str; 3] = ["priority", "source", "tags"];
 
 #[derive(Debug, Default)]
 pub(super) struct SilenceIndex {
-    by_rule: ByText,
-    by_hostname: ByText,
-    /// By the name of the output field.
-    by_field: FxHashMap<Box<[u8]>, ByText>,
+    by_rule: ValueIndex,
+    by_hostname: ValueIndex,
+    /// Keyed by output field name.
+    by_field: FxHashMap<Box<[u8]>, ValueIndex>,
     /// The silences without a [`Requirement`], which can match any alert.
-    others: Vec<Uuid>,
+    unindexed: Vec<Uuid>,
     all: Vec<Uuid>,
 }
 
-/// The IDs of silences, by the text that they require of one key.
+/// The index for one key, which maps required values and prefixes to silence IDs.
 #[derive(Debug, Default)]
-struct ByText {
+struct ValueIndex {
     by_value: FxHashMap<String, Vec<Uuid>>,
     by_prefix: FxHashMap<String, Vec<Uuid>>,
-    /// The different lengths of the prefixes, in bytes.
+    /// The distinct prefix lengths, in bytes.
     prefix_lengths: Vec<usize>,
 }
 
-/// A text without which a matcher does not match. It is never empty.
+/// A nonempty value or prefix that a matcher requires.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 struct Requirement<'a> {
     key: &'a str,
     text: &'a str,
-    /// Whether the value of the key only has to begin with the text.
+    /// Whether `text` is a prefix instead of an exact value.
     is_prefix: bool,
 }
 
 impl SilenceIndex {
     pub(super) fn new<'a>(silences: impl Iterator<Item = &'a Silence> + Clone) -> Self {
-        let requirements =
-            |silence: &'a Silence| silence.matchers.iter().filter_map(Requirement::of);
+        let requirements = |silence: &'a Silence| {
+            silence
+                .matchers
+                .iter()
+                .filter_map(Requirement::from_matcher)
+        };
 
         let mut uses: FxHashMap<Requirement<'_>, usize> = FxHashMap::default();
         for requirement in silences.clone().flat_map(requirements) {
@@ -58,33 +62,33 @@ impl SilenceIndex {
         for silence in silences {
             index.all.push(silence.id);
 
-            // The best requirement is one that few alerts meet. That is unknown, but it is likely
-            // for a long text that few other silences require.
+            // Pick the most selective requirement. Selectivity is unknown, so as a heuristic,
+            // prefer a long string that few other silences require.
             let rarest = requirements(silence)
-                .min_by_key(|it| (uses[it], it.key == "rule", Reverse(it.text.len())));
+                .min_by_key(|req| (uses[req], req.key == "rule", Reverse(req.text.len())));
             let Some(requirement) = rarest else {
-                index.others.push(silence.id);
+                index.unindexed.push(silence.id);
                 continue;
             };
 
-            let by_text = match requirement.key {
+            let value_index = match requirement.key {
                 "rule" => &mut index.by_rule,
                 "hostname" => &mut index.by_hostname,
                 field => index.by_field.entry(field.as_bytes().into()).or_default(),
             };
-            by_text.add(requirement, silence.id);
+            value_index.add(requirement, silence.id);
         }
         index
     }
 
-    /// Returns the sorted IDs of the silences that can match the alert. All other silences do not.
+    /// Returns the sorted IDs of all silences that could match the alert.
     pub(super) fn candidates(&self, alert: &StoredAlert) -> Vec<Uuid> {
-        // An alert can repeat a value many times. Once that has made more candidates than there are
-        // silences, the search ends and all silences are tested.
-        let mut candidates = self.others.clone();
-        let mut find = |by_text: &ByText, value: &str| {
+        // An alert can repeat a value many times. If that yields more candidates than there are
+        // silences, stop searching and fall back to testing them all.
+        let mut candidates = self.unindexed.clone();
+        let mut find = |index: &ValueIndex, value: &str| {
             if candidates.len() <= self.all.len() {
-                by_text.find(value, &mut candidates);
+                index.find(value, &mut candidates);
             }
         };
 
@@ -92,11 +96,11 @@ impl SilenceIndex {
         find(&self.by_hostname, &alert.hostname);
         if !self.by_field.is_empty() {
             let look_up = |name: &[u8]| self.by_field.get(name);
-            visit_fields(&alert.body, look_up, |by_text, value| match value {
-                ValueView::Text(text) => find(by_text, text),
+            visit_fields(&alert.body, look_up, |index, value| match value {
+                ValueView::Text(text) => find(index, text),
                 ValueView::Other(value) => {
-                    for text in value.texts() {
-                        find(by_text, &text);
+                    for text in value.to_strings() {
+                        find(index, &text);
                     }
                 }
             });
@@ -110,7 +114,7 @@ impl SilenceIndex {
     }
 }
 
-impl ByText {
+impl ValueIndex {
     fn add(
         &mut self,
         Requirement {
@@ -140,7 +144,7 @@ impl ByText {
 }
 
 impl<'a> Requirement<'a> {
-    fn of(matcher: &'a Matcher) -> Option<Self> {
+    fn from_matcher(matcher: &'a Matcher) -> Option<Self> {
         let (key, operator, value) = matcher.parts();
         let (text, is_prefix) = match operator {
             "=" => (value, false),
@@ -148,7 +152,7 @@ impl<'a> Requirement<'a> {
             _ => return None,
         };
 
-        // An empty text is no requirement, because an alert without the field meets it.
+        // An empty string can't be indexed, because it also matches alerts without the field.
         let is_usable = !text.is_empty() && !UNINDEXED_KEYS.contains(&key);
         is_usable.then_some(Self {
             key,
@@ -158,7 +162,7 @@ impl<'a> Requirement<'a> {
     }
 }
 
-/// Returns a text with which all matches of a regular expression begin. It may be empty.
+/// Returns a possibly empty prefix shared by all matches of a regular expression.
 fn literal_prefix(pattern: &str) -> &str {
     if pattern.contains('|') {
         return "";
@@ -169,7 +173,7 @@ fn literal_prefix(pattern: &str) -> &str {
     let rest = pattern.trim_start_matches(is_literal);
     let length = pattern.len() - rest.len();
 
-    // A repetition can make the last character optional.
+    // A quantifier can make the last character optional.
     let is_last_optional = rest.starts_with(['*', '?', '{', '+']);
     &pattern[..length.saturating_sub(is_last_optional.into())]
 }
@@ -210,7 +214,7 @@ mod tests {
     }
 
     #[test]
-    fn silence_is_listed_under_its_rarest_value() {
+    fn silence_is_indexed_by_its_rarest_value() {
         let job = |number| {
             let matchers = [
                 "origin.kind = job".to_owned(),
@@ -227,7 +231,7 @@ mod tests {
     }
 
     #[test]
-    fn pattern_is_listed_under_its_beginning() {
+    fn regex_is_indexed_by_its_literal_prefix() {
         let backup = |number| {
             let matchers = [
                 "proc.name = tar".to_owned(),
@@ -244,7 +248,7 @@ mod tests {
     }
 
     #[test]
-    fn repeated_value_hides_no_silence_and_multiplies_none() {
+    fn repeated_value_yields_each_candidate_once() {
         let silences = [
             silence(1, vec!["x = a".into()]),
             silence(2, vec!["y = b".into()]),
@@ -275,7 +279,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn each_silence_that_matches_is_a_candidate(
+        fn every_matching_silence_is_a_candidate(
             x in value(),
             rule in value(),
             silences in prop::collection::vec(
@@ -286,7 +290,7 @@ mod tests {
                 1..40,
             ),
         ) {
-            // An output field with the name `rule` does not replace the rule.
+            // An output field named `rule` doesn't shadow the rule name.
             let alert = alert(&json!({"x": x, "rule": rule}));
             let silences: Vec<Silence> = silences
                 .into_iter()
@@ -296,7 +300,7 @@ mod tests {
 
             let candidates = SilenceIndex::new(silences.iter()).candidates(&alert);
 
-            for silence in silences.iter().filter(|silence| silence.matchers.hold(&alert)) {
+            for silence in silences.iter().filter(|silence| silence.matchers.all_match(&alert)) {
                 prop_assert!(candidates.contains(&silence.id), "{}", silence.matchers);
             }
         }

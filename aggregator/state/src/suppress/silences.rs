@@ -15,25 +15,25 @@ use super::silence_index::SilenceIndex;
 use crate::delivery::digest::{DigestEntry, Kind};
 use crate::{StoredAlert, UnixMillis, UserActionError, decode_alert};
 
-/// Limit for pending and active silences. Those that the index cannot rule out are compared with
-/// each accepted alert.
+/// Maximum number of pending and active silences. Every accepted alert is checked against all
+/// silences that the index can't rule out.
 pub(crate) const SILENCES_MAX: usize = 1_000;
 
-/// Limit for expired silences that are still listed. Beyond it the one that ended first is removed.
-const OVER_MAX: usize = 1_000;
+/// Maximum number of expired silences to keep. The earliest to expire are removed first.
+const EXPIRED_MAX: usize = 1_000;
 
-/// How long an expired silence is listed.
-const OVER_SHOWN_MS: u64 = 5 * 24 * 3_600_000;
+/// How long an expired silence is kept.
+const EXPIRED_RETENTION_MS: u64 = 5 * 24 * 3_600_000;
 
 /// The start of the year 9999. A silence that ends then or later lasts until it's removed.
 const NO_END: UnixMillis = UnixMillis(253_370_764_800_000);
 
-/// Matchers that must all match. They are sent and stored as text.
+/// A set of matchers that must all match. Serialized as strings.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(try_from = "Vec<String>", into = "Vec<String>")]
 pub struct Matchers(Vec<Matcher>);
 
-/// Suppresses the matching alerts for a time.
+/// Suppresses matching alerts for a period of time.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Silence {
     /// Random ID.
@@ -44,21 +44,20 @@ pub struct Silence {
     pub starts_at: UnixMillis,
     /// End time.
     pub ends_at: UnixMillis,
-    /// User who created it.
+    /// The user who created the silence.
     pub author: Text,
     /// Reason given by the user.
     pub comment: Text,
-    /// When it was created or last changed.
+    /// When the silence was created or last modified.
     pub updated_at: UnixMillis,
-    /// Number of alerts that the silence has suppressed. An alert is counted by one silence at
-    /// most.
+    /// Number of alerts suppressed. Each alert is attributed to at most one silence.
     pub alerts: u64,
-    /// `None` if the silence is active all the time from its start to its end.
+    /// `None` if the silence is continuously active from start to end.
     pub recurrence: Option<Recurrence>,
 }
 
-/// Limits a silence to recurring periods. The first period begins at the start time of the silence,
-/// and between the periods the silence is pending.
+/// Limits a silence to recurring periods. The first period begins at the silence's start time, and
+/// the silence is pending between periods.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Recurrence {
     /// The time from the start of one period to the start of the next.
@@ -69,7 +68,7 @@ pub struct Recurrence {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, strum::IntoStaticStr)]
 #[strum(serialize_all = "snake_case")]
 pub enum SilenceState {
-    /// The start time is in the future.
+    /// The start time is in the future, or the silence is between recurring periods.
     Pending,
     /// The silence suppresses alerts.
     Active,
@@ -80,21 +79,21 @@ pub enum SilenceState {
 impl SilenceState {
     pub const ALL: [Self; 3] = [Self::Active, Self::Pending, Self::Expired];
 
-    /// Name, as in Alertmanager.
+    /// Returns the name that Alertmanager uses for this state.
     pub fn name(self) -> &'static str {
         self.into()
     }
 }
 
 impl Silence {
-    /// Returns the state at this time.
+    /// Returns the silence's state at time `now`.
     pub fn state(&self, now: UnixMillis) -> SilenceState {
         if now >= self.ends_at {
             SilenceState::Expired
         } else if now >= self.starts_at
             && self
                 .recurrence
-                .is_none_or(|period| now.since_ms(self.began_at(now)) < period.duration_ms)
+                .is_none_or(|period| now.since_ms(self.period_start(now)) < period.duration_ms)
         {
             SilenceState::Active
         } else {
@@ -102,14 +101,14 @@ impl Silence {
         }
     }
 
-    /// Returns when the latest period began, or the start time if the silence does not recur.
-    fn began_at(&self, now: UnixMillis) -> UnixMillis {
+    /// Returns the start of the latest period, or the start time if the silence doesn't recur.
+    fn period_start(&self, now: UnixMillis) -> UnixMillis {
         let Some(recurrence) = self.recurrence else {
             return self.starts_at;
         };
-        let passed = now.since_ms(self.starts_at);
+        let elapsed = now.since_ms(self.starts_at);
         self.starts_at
-            .plus_ms(passed - passed % recurrence.every_ms)
+            .plus_ms(elapsed - elapsed % recurrence.every_ms)
     }
 
     /// Describes the silence for the audit log.
@@ -122,7 +121,7 @@ impl Silence {
         };
         let periods = self.recurrence.map(|period| {
             format!(
-                ", {} min of every {}",
+                ", active {} min every {} min",
                 period.duration_ms / 60_000,
                 period.every_ms.get() / 60_000
             )
@@ -136,14 +135,14 @@ impl Silence {
     }
 }
 
-/// What is known about an alert for which silences are evaluated.
+/// The alert data that silences are evaluated against.
 struct Labels<'a> {
     rule: &'a str,
     hostname: &'a str,
     priority: Priority,
     /// The encoded alert; empty if only the other labels are known.
     body: &'a [u8],
-    /// The alert is decoded when the first matcher needs it, and only once for all silences.
+    /// Decoded lazily, at most once for all silences.
     decoded: OnceCell<Option<Alert>>,
 }
 
@@ -158,7 +157,7 @@ impl<'a> Labels<'a> {
         }
     }
 
-    fn of_alert(alert: &'a StoredAlert) -> Self {
+    fn from_alert(alert: &'a StoredAlert) -> Self {
         Self::new(&alert.rule, &alert.hostname, alert.priority, &alert.body)
     }
 
@@ -183,15 +182,16 @@ impl Matchers {
     }
 
     /// Returns whether all matchers match the alert.
-    pub fn hold(&self, alert: &StoredAlert) -> bool {
-        self.hold_for(&Labels::of_alert(alert))
+    pub fn all_match(&self, alert: &StoredAlert) -> bool {
+        self.all_match_labels(&Labels::from_alert(alert))
     }
 
-    /// Returns whether all matchers are known to match. The alert is decoded only if rule, host name
-    /// and priority do not decide.
-    fn hold_for(&self, labels: &Labels<'_>) -> bool {
-        let head =
-            |matcher: &Matcher| matcher.matches_head(labels.rule, labels.hostname, labels.priority);
+    /// Returns whether all matchers are known to match. The alert is decoded only if the rule,
+    /// hostname and priority are inconclusive.
+    fn all_match_labels(&self, labels: &Labels<'_>) -> bool {
+        let head = |matcher: &Matcher| {
+            matcher.matches_properties(labels.rule, labels.hostname, labels.priority)
+        };
         if self.0.iter().any(|matcher| head(matcher) == Some(false)) {
             return false;
         }
@@ -200,17 +200,17 @@ impl Matchers {
         rest.all(|matcher| labels.alert().is_some_and(|alert| matcher.matches(alert)))
     }
 
-    /// Whether the matchers test only what the alerts of a finding have in common on all hosts.
-    fn include_all_hosts(&self) -> bool {
+    /// Returns whether the matchers use only labels that are the same on all of a finding's hosts.
+    fn is_host_independent(&self) -> bool {
         const COMMON: [&str; 5] = ["rule", "priority", "source", "tags", "k8s.ns.name"];
         self.0
             .iter()
             .all(|matcher| COMMON.contains(&matcher.parts().0))
     }
 
-    /// Whether the matchers select specific alerts. Without matchers, or with negations only, they
-    /// would match nearly everything.
-    pub fn are_selective(&self) -> bool {
+    /// Returns whether the matchers select specific alerts. An empty set, or one with only
+    /// negations, would match nearly everything.
+    pub fn is_selective(&self) -> bool {
         self.0.iter().any(Matcher::is_selective)
     }
 }
@@ -228,16 +228,16 @@ impl Eq for Matchers {}
 
 impl fmt::Display for Matchers {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let texts: Vec<String> = self.0.iter().map(ToString::to_string).collect();
-        formatter.write_str(&texts.join(", "))
+        let strings: Vec<String> = self.0.iter().map(ToString::to_string).collect();
+        formatter.write_str(&strings.join(", "))
     }
 }
 
 impl TryFrom<Vec<String>> for Matchers {
     type Error = MatcherError;
 
-    fn try_from(texts: Vec<String>) -> Result<Self, MatcherError> {
-        texts
+    fn try_from(strings: Vec<String>) -> Result<Self, MatcherError> {
+        strings
             .iter()
             .map(|text| Matcher::parse(text))
             .collect::<Result<_, _>>()
@@ -251,28 +251,27 @@ impl From<Matchers> for Vec<String> {
     }
 }
 
-/// All listed silences.
+/// All stored silences, including recently expired ones.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub(crate) struct Silences {
     by_id: BTreeMap<Uuid, Silence>,
     /// Alerts suppressed by silences that were removed.
     expired_alerts: u64,
-    /// The index that finds the silences that can match an alert. It is built on demand, and
-    /// dropped whenever a silence is added or removed.
+    /// Built lazily, and invalidated whenever a silence is added or removed.
     #[serde(skip)]
     index: Option<Arc<SilenceIndex>>,
 }
 
 impl Silences {
-    /// Adds a silence, or updates the one with the same ID. Suppressed alerts stay counted by their
-    /// silence, so an expired silence and the matchers of a silence cannot be changed.
+    /// Adds a silence, or updates the one with the same ID. Suppressed alerts remain attributed to
+    /// their silence, so matchers and expired silences are immutable.
     pub(crate) fn set(
         &mut self,
         mut silence: Silence,
         now: UnixMillis,
     ) -> Result<(), UserActionError> {
-        // The start time of a recurring silence says at which time of the day its periods begin, so
-        // it may be in the past. A start time of 0 means that none was given.
+        // A recurring silence's start time anchors its periods, so it may be in the past. A start
+        // time of 0 means unset.
         let keeps_start = silence.recurrence.is_some() && silence.starts_at > UnixMillis(0);
         if !keeps_start {
             silence.starts_at = silence.starts_at.max(now);
@@ -281,19 +280,20 @@ impl Silences {
             return Err(UserActionError::EndsTooEarly);
         }
 
-        if let Some(known) = self.by_id.get(&silence.id) {
-            if known.state(now) == SilenceState::Expired || known.matchers != silence.matchers {
-                return Err(UserActionError::Unchangeable);
+        if let Some(existing) = self.by_id.get(&silence.id) {
+            if existing.state(now) == SilenceState::Expired || existing.matchers != silence.matchers
+            {
+                return Err(UserActionError::Immutable);
             }
             // A silence that has already started keeps its start time.
-            if known.starts_at <= now && !keeps_start {
-                silence.starts_at = known.starts_at;
+            if existing.starts_at <= now && !keeps_start {
+                silence.starts_at = existing.starts_at;
             }
-            silence.alerts = known.alerts;
+            silence.alerts = existing.alerts;
         } else {
             let unexpired = self
                 .iter()
-                .filter(|known| known.state(now) != SilenceState::Expired);
+                .filter(|other| other.state(now) != SilenceState::Expired);
             if unexpired.count() >= SILENCES_MAX {
                 return Err(UserActionError::TooMany);
             }
@@ -310,9 +310,9 @@ impl Silences {
 
     /// Expires a silence immediately.
     pub(crate) fn end(&mut self, id: Uuid, now: UnixMillis) -> Result<(), UserActionError> {
-        let silence = self.by_id.get_mut(&id).ok_or(UserActionError::Unknown)?;
+        let silence = self.by_id.get_mut(&id).ok_or(UserActionError::NotFound)?;
         if silence.state(now) == SilenceState::Expired {
-            return Err(UserActionError::Over);
+            return Err(UserActionError::Expired);
         }
         silence.starts_at = silence.starts_at.min(now);
         silence.ends_at = now;
@@ -326,9 +326,9 @@ impl Silences {
             .index
             .get_or_insert_with(|| Arc::new(SilenceIndex::new(self.by_id.values())));
 
-        let labels = Labels::of_alert(alert);
+        let labels = Labels::from_alert(alert);
         let suppresses = |silence: &Silence| {
-            silence.state(now) == SilenceState::Active && silence.matchers.hold_for(&labels)
+            silence.state(now) == SilenceState::Active && silence.matchers.all_match_labels(&labels)
         };
         let mut candidates = index.candidates(alert).into_iter();
         let id = candidates.find(|id| self.by_id.get(id).is_some_and(suppresses))?;
@@ -338,32 +338,32 @@ impl Silences {
         Some(silence)
     }
 
-    /// Returns whether an active silence matches a finding in a notification. If the finding has
-    /// other hosts than that of the entry, the silence must not depend on the host.
-    pub(crate) fn cover_entry(
+    /// Returns whether an active silence matches a finding in a notification. If the finding also
+    /// occurred on other hosts, only host-independent silences apply.
+    pub(crate) fn covers_entry(
         &self,
         entry: &DigestEntry,
         has_other_hosts: bool,
         now: UnixMillis,
     ) -> bool {
         let labels = Labels::new(&entry.rule, &entry.hostname, entry.priority, &entry.body);
-        self.cover(&labels, has_other_hosts, now)
+        self.covers(&labels, has_other_hosts, now)
     }
 
-    /// Returns whether an active silence matches all findings of a kind that a notification counts.
-    pub(crate) fn cover_kind(&self, kind: &Kind, now: UnixMillis) -> bool {
+    /// Returns whether an active silence matches all counted findings of the given kind.
+    pub(crate) fn covers_kind(&self, kind: &Kind, now: UnixMillis) -> bool {
         let labels = Labels::new(&kind.rule, &kind.hostname, kind.priority, &[]);
-        self.cover(&labels, kind.can_span_hosts, now)
+        self.covers(&labels, kind.can_span_hosts, now)
     }
 
-    fn cover(&self, labels: &Labels<'_>, has_other_hosts: bool, now: UnixMillis) -> bool {
+    fn covers(&self, labels: &Labels<'_>, has_other_hosts: bool, now: UnixMillis) -> bool {
         self.active(now)
             .map(|silence| &silence.matchers)
-            .filter(|matchers| !has_other_hosts || matchers.include_all_hosts())
-            .any(|matchers| matchers.hold_for(labels))
+            .filter(|matchers| !has_other_hosts || matchers.is_host_independent())
+            .any(|matchers| matchers.all_match_labels(labels))
     }
 
-    pub(crate) fn are_any_active(&self, now: UnixMillis) -> bool {
+    pub(crate) fn any_active(&self, now: UnixMillis) -> bool {
         self.active(now).next().is_some()
     }
 
@@ -373,27 +373,27 @@ impl Silences {
             .filter(move |silence| silence.state(now) == SilenceState::Active)
     }
 
-    /// Whether a silence started after `before` and not later than `now`.
-    pub(crate) fn any_began(&self, before: UnixMillis, now: UnixMillis) -> bool {
+    /// Returns whether any silence started in the interval `(before, now]`.
+    pub(crate) fn any_started(&self, before: UnixMillis, now: UnixMillis) -> bool {
         self.by_id
             .values()
-            .map(|silence| silence.began_at(now))
-            .any(|began_at| before < began_at && began_at <= now)
+            .map(|silence| silence.period_start(now))
+            .any(|start| before < start && start <= now)
     }
 
-    /// Removes silences that expired long ago, and the oldest beyond the limit.
-    pub(crate) fn expire(&mut self, now: UnixMillis) {
-        let mut over: Vec<(UnixMillis, Uuid)> = self
+    /// Removes expired silences that are past retention or over the limit.
+    pub(crate) fn prune_expired(&mut self, now: UnixMillis) {
+        let mut expired: Vec<(UnixMillis, Uuid)> = self
             .by_id
             .values()
             .filter(|silence| silence.ends_at <= now)
             .map(|silence| (silence.ends_at, silence.id))
             .collect();
-        over.sort_unstable();
+        expired.sort_unstable();
 
-        let beyond_bound = over.len().saturating_sub(OVER_MAX);
-        for (rank, (ended_at, id)) in over.into_iter().enumerate() {
-            if (rank < beyond_bound || now.since_ms(ended_at) >= OVER_SHOWN_MS)
+        let excess = expired.len().saturating_sub(EXPIRED_MAX);
+        for (rank, (ended_at, id)) in expired.into_iter().enumerate() {
+            if (rank < excess || now.since_ms(ended_at) >= EXPIRED_RETENTION_MS)
                 && let Some(silence) = self.by_id.remove(&id)
             {
                 self.expired_alerts += silence.alerts;
@@ -402,7 +402,7 @@ impl Silences {
         }
     }
 
-    /// Alerts suppressed by all silences, including removed ones.
+    /// Returns the number of alerts suppressed by all silences, including removed ones.
     pub(crate) fn alerts(&self) -> u64 {
         self.expired_alerts
             + self

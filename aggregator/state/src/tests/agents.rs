@@ -1,23 +1,13 @@
-//! Tests of agent updates.
+//! Tests for agent updates.
 
 use expect_test::expect;
 
 use super::*;
 
-/// Two agents send heartbeats, and web-2 stops cleanly. The leader then reports each missing agent
-/// several times, but only the first report with the right state raises an alert: at 60s for web-1,
-/// and at 63s for the stopped web-2. The return of web-1 also raises one alert, at 65s. Commands
-/// about unknown agents (67s, 69s) change nothing.
-///
-/// The expected text repeats each command, followed by its indented results.
-/// * `missed AGENT STATE` says that the leader misses the heartbeats of an agent that it saw in
-///   this state. `remove-agent` is a user who removes the agent.
-/// * `1 offline notified hook` is the outcome of alert 1, of the rule `offline`.
-///   `enqueued for hook` means that a notification has become pending. Notifications are numbered
-///   from 1 too.
-/// * `show` prints the state, from the line `cluster` to the counters that are not 0. Each
-///   `notification` line is one that is not delivered yet. An alert ID ends with the number of the
-///   alert.
+/// The leader reports each missing agent several times, but only the first report with the correct
+/// state raises an alert: at 60s for web-1, and at 63s for the stopped web-2. Likewise, web-1
+/// raises only one alert when it reconnects. Commands for unknown agents are ignored (67s) or
+/// rejected (69s).
 #[test]
 fn offline_agent_is_reported_once() {
     check(
@@ -77,19 +67,11 @@ fn offline_agent_is_reported_once() {
     );
 }
 
-/// Of three agents, web-1 stays connected, web-2 stops cleanly, and web-3 goes offline. A stopped
-/// agent expires after a day (86,400 s), an offline one after 30 days (2,592,000 s), and a
-/// connected one never. Expiry runs at most once an hour, so each of these deadlines gets two
-/// ticks, more than an hour apart.
-///
-/// The expected text repeats each command, followed by its indented results.
-/// * `missed web-3 connected` makes the connected web-3 offline. Its two results are the alert
-///   about that, and the notification for the receiver `hook`.
-/// * `tick` only advances the time.
-/// * `remove-agent` tests whether an agent is still known: it is `rejected` if the agent has
-///   expired.
+/// A stopped agent (web-2) expires after a day, an offline agent (web-3) expires after 30 days, and
+/// a connected agent (web-1) never expires. Expiry runs at most hourly, so each deadline gets two
+/// ticks more than an hour apart. `remove-agent` probes whether the agent still exists.
 #[test]
-fn agents_expire_after_a_long_time() {
+fn disconnected_agents_eventually_expire() {
     check(
         "
         0s heartbeat web-1
@@ -126,9 +108,9 @@ fn agents_expire_after_a_long_time() {
     );
 }
 
-/// The return of the agent resolves the incident of its first outage.
+/// Reconnecting resolves the incident for the first outage.
 #[test]
-fn agent_that_is_offline_again_is_reported_again() {
+fn second_outage_is_reported() {
     check(
         "
         0s heartbeat web-1

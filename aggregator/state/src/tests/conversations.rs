@@ -1,5 +1,6 @@
-//! Whatever alerts, decisions, silences, failures and failovers happen, the receivers end up knowing
-//! the truth. The test keeps its own picture of each receiver, built only from what has arrived.
+//! Checks that receivers converge on the cluster's state after any sequence of alerts, decisions,
+//! silences, failures and failovers. The test models each receiver using only the notifications
+//! that reached it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,34 +13,35 @@ use super::*;
 
 #[derive(Debug, Clone)]
 enum Step {
-    /// Alerts in the notation of [`alert`].
+    /// Admits alerts, given in [`alert`] notation.
     Alerts(Vec<String>),
     Decide(Index, Decision),
-    /// Silences a rule for some seconds.
+    /// Silences a rule for the given number of seconds.
     Silence(&'static str, u64),
     /// Claims one of the due notifications.
     Claim(Index),
-    /// Ends one of the attempts in progress.
-    Finish(Index, Fate),
+    /// Completes one of the in-flight attempts.
+    Finish(Index, AttemptOutcome),
     DeliverAll,
-    /// The leader fails. The flag says whether its attempts have arrived.
+    /// The leader fails. The flag is set if its in-flight attempts reached their receivers.
     Failover(bool),
-    /// The leader fails, and an operator restores its state and has all that is pending sent.
+    /// The leader fails, and an operator restores its state and resends everything that was
+    /// pending.
     Restore,
     ResendDeadLetters,
 }
 
 #[derive(Debug, Clone, Copy)]
-enum Fate {
+enum AttemptOutcome {
     Delivered,
     Unreachable,
-    /// The notification has arrived, but the response has not.
+    /// The notification arrived, but the response was lost.
     ResponseLost,
-    RejectedForNow,
-    RejectedForGood,
+    RejectedTemporarily,
+    RejectedPermanently,
 }
 
-/// Generates steps, each with the seconds that pass before it.
+/// Generates steps, each preceded by a delay in seconds.
 fn steps() -> impl Strategy<Value = Vec<(u64, Step)>> {
     let alert = (
         select(vec!["s", "t"]),
@@ -64,13 +66,13 @@ fn steps() -> impl Strategy<Value = Vec<(u64, Step)>> {
         Decision::Resolve(Classification::TruePositive),
         Decision::Reopen,
     ]);
-    let fate = select(vec![
-        Fate::Delivered,
-        Fate::Delivered,
-        Fate::Unreachable,
-        Fate::ResponseLost,
-        Fate::RejectedForNow,
-        Fate::RejectedForGood,
+    let outcome = select(vec![
+        AttemptOutcome::Delivered,
+        AttemptOutcome::Delivered,
+        AttemptOutcome::Unreachable,
+        AttemptOutcome::ResponseLost,
+        AttemptOutcome::RejectedTemporarily,
+        AttemptOutcome::RejectedPermanently,
     ]);
 
     let step = prop_oneof![
@@ -78,26 +80,26 @@ fn steps() -> impl Strategy<Value = Vec<(u64, Step)>> {
         6 => (any::<Index>(), decision).prop_map(|(index, decision)| Step::Decide(index, decision)),
         1 => (select(vec!["a", "b"]), 1_u64..200).prop_map(|(rule, seconds)| Step::Silence(rule, seconds)),
         8 => any::<Index>().prop_map(Step::Claim),
-        8 => (any::<Index>(), fate).prop_map(|(index, fate)| Step::Finish(index, fate)),
+        8 => (any::<Index>(), outcome).prop_map(|(index, outcome)| Step::Finish(index, outcome)),
         2 => Just(Step::DeliverAll),
         1 => any::<bool>().prop_map(Step::Failover),
         1 => Just(Step::Restore),
         1 => Just(Step::ResendDeadLetters),
     ];
-    let pause = select(vec![0, 0, 0, 0, 1, 1, 5, 20, 20, 200, 4_000]);
-    prop::collection::vec((pause, step), 1..100)
+    let delay = select(vec![0, 0, 0, 0, 1, 1, 5, 20, 20, 200, 4_000]);
+    prop::collection::vec((delay, step), 1..100)
 }
 
-/// A message as its receiver has it.
+/// A receiver's view of a message.
 #[derive(Debug)]
-struct Received {
+struct ReceivedMessage {
     status: IncidentStatus,
     incidents: BTreeSet<AlertId>,
 }
 
-/// A finding that a receiver has to learn of.
+/// A finding that a receiver must be notified about.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-struct Owed {
+struct FindingDelivery {
     receiver: Text,
     incident: AlertId,
     rule: Text,
@@ -106,25 +108,25 @@ struct Owed {
 #[derive(Debug, Default)]
 struct World {
     state: State,
-    in_progress: Vec<Notification>,
+    in_flight: Vec<Notification>,
     silences: u64,
 
-    messages: BTreeMap<(Text, MessageKey), Received>,
-    /// The notifications that have arrived without the cluster knowing it, with their messages.
+    messages: BTreeMap<(Text, MessageKey), ReceivedMessage>,
+    /// Notifications that arrived without the cluster's knowledge, and their messages.
     unconfirmed: BTreeMap<NotificationId, (Text, MessageKey)>,
-    owed: BTreeSet<Owed>,
-    told: BTreeSet<Owed>,
+    expected: BTreeSet<FindingDelivery>,
+    notified: BTreeSet<FindingDelivery>,
 }
 
 impl World {
-    fn apply(&mut self, command: Command) -> Applied {
-        let applied = self.state.apply(command);
+    fn apply(&mut self, command: Command) -> ApplyResult {
+        let result = self.state.apply(command);
         assert_eq!(self.state.imbalance(), 0);
-        assert!(self.state.incidents.are_shares_right());
-        applied
+        assert!(self.state.incidents.quotas_are_consistent());
+        result
     }
 
-    fn run(&mut self, verb: &str, words: &[&str]) -> Applied {
+    fn run(&mut self, verb: &str, words: &[&str]) -> ApplyResult {
         self.apply(command(self.state.now(), verb, words))
     }
 
@@ -144,32 +146,33 @@ impl World {
                     self.claim(*index.get(&due));
                 }
             }
-            Step::Finish(index, fate) if !self.in_progress.is_empty() => {
-                let notification = self.in_progress.remove(index.index(self.in_progress.len()));
-                self.finish(&notification, fate);
+            Step::Finish(index, outcome) if !self.in_flight.is_empty() => {
+                let notification = self.in_flight.remove(index.index(self.in_flight.len()));
+                self.finish(&notification, outcome);
             }
             Step::Finish(..) => {}
             Step::DeliverAll => self.deliver_all(),
-            Step::Failover(have_arrived) => self.fail_over(have_arrived),
+            Step::Failover(were_received) => self.fail_over(were_received),
             Step::Restore => {
                 self.fail_over(false);
-                self.state.dead_letter_pending();
+                self.state.move_pending_to_dead_letters();
                 let restored = self
                     .state
                     .notifications()
-                    .filter(|it| it.reason == Some(FailureReason::Restored));
-                let ids = Vec::from_iter(restored.map(|it| it.id.to_string()));
+                    .filter(|entry| entry.reason == Some(FailureReason::Restored));
+                let ids = Vec::from_iter(restored.map(|entry| entry.id.to_string()));
                 self.run("resend", &Vec::from_iter(ids.iter().map(String::as_str)));
             }
             Step::ResendDeadLetters => {
-                let ids = Vec::from_iter(self.state.notifications().map(|it| it.id.to_string()));
+                let ids =
+                    Vec::from_iter(self.state.notifications().map(|entry| entry.id.to_string()));
                 self.run("resend", &Vec::from_iter(ids.iter().map(String::as_str)));
             }
         }
     }
 
     fn admit(&mut self, alerts: &[String]) {
-        // Rate limits would replace findings by summaries, which follow no incident.
+        // Rate limits would replace findings with summaries, which don't track incidents.
         let policy = Policy {
             rule_burst: 1_000_000,
             ..POLICY
@@ -178,15 +181,15 @@ impl World {
             numbering: Numbering::Direct,
             items: alerts.iter().map(|alert| item(alert)).collect(),
         };
-        let applied = self.apply(Command::Admit(Admission {
+        let result = self.apply(Command::Admit(Admission {
             received_at: self.state.now(),
             policy,
             batches: vec![batch],
         }));
 
-        // Only a silence or an acknowledgement is a reason not to tell a receiver. A duplicate is
-        // owed too, since it claims that the receiver knows its finding.
-        for effect in applied.effects {
+        // Every alert must reach its receivers unless it was silenced or acknowledged. This
+        // includes duplicates, because that outcome implies that the receiver has seen the finding.
+        for effect in result.effects {
             let Effect::Record(record) = effect else {
                 continue;
             };
@@ -194,8 +197,8 @@ impl World {
             let Some(incident) = record.incident.filter(|_| !is_acknowledged) else {
                 continue;
             };
-            self.owed
-                .extend(record.alert.targets.iter().map(|target| Owed {
+            self.expected
+                .extend(record.alert.targets.iter().map(|target| FindingDelivery {
                     receiver: target.receiver.clone(),
                     incident,
                     rule: record.alert.rule.clone(),
@@ -204,20 +207,21 @@ impl World {
     }
 
     fn decide(&mut self, index: Index, decision: Decision) {
-        let incidents = Vec::from_iter(self.state.incidents().map(|it| it.as_seen()));
+        let incidents = Vec::from_iter(self.state.incidents().map(|incident| incident.as_seen()));
         if incidents.is_empty() {
             return;
         }
 
         let seen = *index.get(&incidents);
         if matches!(decision, Decision::Resolve(_)) {
-            self.owed.retain(|owed| owed.incident != seen.id);
+            self.expected
+                .retain(|delivery| delivery.incident != seen.id);
         }
         self.apply(decide(self.state.now(), vec![seen], decision, ""));
     }
 
     fn silence(&mut self, rule: &str, seconds: u64) {
-        self.owed.retain(|owed| &*owed.rule != rule);
+        self.expected.retain(|delivery| &*delivery.rule != rule);
         self.silences += 1;
 
         let until = (self.state.now().0 / 1_000 + seconds).to_string();
@@ -232,18 +236,18 @@ impl World {
     }
 
     fn claim(&mut self, id: NotificationId) {
-        let applied = self.run("claim", &[&id.to_string()]);
-        if applied.reply != Reply::Claimed(Vec::new()) {
-            self.in_progress
+        let result = self.run("claim", &[&id.to_string()]);
+        if result.reply != Reply::Claimed(Vec::new()) {
+            self.in_flight
                 .push(self.state.notification(id).unwrap().unwrap());
         }
     }
 
-    fn finish(&mut self, notification: &Notification, fate: Fate) {
+    fn finish(&mut self, notification: &Notification, outcome: AttemptOutcome) {
         let attempt = format!("{}/{}", notification.id, notification.attempt);
-        let verb = match fate {
-            Fate::Delivered => {
-                self.arrive(notification);
+        let verb = match outcome {
+            AttemptOutcome::Delivered => {
+                self.receive(notification);
                 self.unconfirmed.remove(&notification.id);
                 let reference = reference_for(notification);
                 return complete(
@@ -252,22 +256,22 @@ impl World {
                     AttemptResult::Delivered { reference },
                 );
             }
-            Fate::ResponseLost => {
-                self.arrive(notification);
+            AttemptOutcome::ResponseLost => {
+                self.receive(notification);
                 "timeout"
             }
-            Fate::Unreachable => "failed",
-            Fate::RejectedForNow => "refused",
-            Fate::RejectedForGood => "rejected",
+            AttemptOutcome::Unreachable => "failed",
+            AttemptOutcome::RejectedTemporarily => "refused",
+            AttemptOutcome::RejectedPermanently => "rejected",
         };
         self.run(verb, &[&attempt]);
     }
 
-    fn fail_over(&mut self, have_arrived: bool) {
+    fn fail_over(&mut self, were_received: bool) {
         self.state = restored(&self.state);
-        for notification in std::mem::take(&mut self.in_progress) {
-            if have_arrived {
-                self.arrive(&notification);
+        for notification in std::mem::take(&mut self.in_flight) {
+            if were_received {
+                self.receive(&notification);
             }
             let attempt = format!("{}/{}", notification.id, notification.attempt);
             self.run("expire-claim", &[&attempt]);
@@ -276,8 +280,8 @@ impl World {
 
     fn deliver_all(&mut self) {
         loop {
-            for notification in std::mem::take(&mut self.in_progress) {
-                self.finish(&notification, Fate::Delivered);
+            for notification in std::mem::take(&mut self.in_flight) {
+                self.finish(&notification, AttemptOutcome::Delivered);
             }
             let Some(id) = self.due().pop() else {
                 return;
@@ -286,34 +290,37 @@ impl World {
         }
     }
 
-    /// Does what the receiver does with a notification.
-    fn arrive(&mut self, notification: &Notification) {
+    /// Simulates the receiver handling a notification.
+    fn receive(&mut self, notification: &Notification) {
         let receiver = &notification.receiver;
         let key = (receiver.clone(), notification.message);
         self.unconfirmed.insert(notification.id, key.clone());
 
-        // A late reply about notices can have outlasted its incident, and still goes into its thread.
+        // A delayed reply about notices can outlive its incident, but still goes to its thread.
         let is_update = notification.event != NotificationEvent::Alert;
-        let is_reply = notification.incident.as_ref().is_some_and(|it| it.is_reply)
+        let is_reply = notification
+            .incident
+            .as_ref()
+            .is_some_and(|thread| thread.is_reply)
             || (!is_update && notification.thread.is_some());
         if is_reply || is_update {
             assert!(
                 self.messages.contains_key(&key),
-                "overtook its first message: {notification:?}"
+                "arrived before the original message: {notification:?}"
             );
         }
         if is_reply && &**receiver == "slack" {
             assert!(
                 notification.thread.is_some(),
-                "outside of its thread: {notification:?}"
+                "reply is not threaded: {notification:?}"
             );
         }
 
-        let message = self.messages.entry(key).or_insert_with(|| Received {
+        let message = self.messages.entry(key).or_insert_with(|| ReceivedMessage {
             status: IncidentStatus::Open,
             incidents: BTreeSet::new(),
         });
-        // A reply in Slack leaves the first message as it is.
+        // A Slack reply doesn't change the parent message.
         if !(is_reply && &**receiver == "slack") {
             message.status = notification.event.status();
         }
@@ -330,20 +337,21 @@ impl World {
                 let rules = group.spreads.iter().map(|spread| spread.rule.clone());
                 (group.incidents.clone(), rules.collect())
             }
-            Content::RateLimitSummary(_) => panic!("nothing is above a limit"),
+            Content::RateLimitSummary(_) => panic!("unexpected rate-limit summary"),
         };
         message.incidents.extend(&incidents);
         for incident in incidents {
-            self.told.extend(rules.iter().map(|rule: &Text| Owed {
-                receiver: receiver.clone(),
-                incident,
-                rule: rule.clone(),
-            }));
+            self.notified
+                .extend(rules.iter().map(|rule: &Text| FindingDelivery {
+                    receiver: receiver.clone(),
+                    incident,
+                    rule: rule.clone(),
+                }));
         }
     }
 
-    /// Lets all receivers work again, and lets all timers run out.
-    fn calm_down(&mut self) {
+    /// Delivers everything and lets all timers expire.
+    fn quiesce(&mut self) {
         for _ in 0..4 {
             self.step(Step::ResendDeadLetters);
             self.deliver_all();
@@ -354,9 +362,9 @@ impl World {
 
     fn check_statuses(&self) {
         for (key, message) in &self.messages {
-            // `inbox` gets no updates. The cluster cannot update a message either if a silence has
-            // cancelled a notification about it that had arrived without a response.
-            let is_unconfirmed = self.unconfirmed.values().any(|known| known == key);
+            // `inbox` doesn't get updates. The cluster also can't update a message if a silence
+            // canceled its notification after the response was lost.
+            let is_unconfirmed = self.unconfirmed.values().any(|other| other == key);
             if &*key.0 == "inbox" || is_unconfirmed {
                 continue;
             }
@@ -365,8 +373,13 @@ impl World {
                 .incidents
                 .iter()
                 .filter_map(|id| self.state.incident(*id));
-            if let Some(truth) = incidents.map(|incident| incident.status).min() {
-                assert_eq!(message.status, truth, "{key:?}\n{}", self.state.render());
+            if let Some(expected_status) = incidents.map(|incident| incident.status).min() {
+                assert_eq!(
+                    message.status,
+                    expected_status,
+                    "{key:?}\n{}",
+                    self.state.render()
+                );
             }
         }
     }
@@ -375,17 +388,17 @@ impl World {
 proptest! {
     /// `PROPTEST_CASES` sets the number of cases, which is 256 by default.
     #[test]
-    fn receivers_end_up_knowing_the_truth(steps in steps()) {
+    fn receivers_are_eventually_consistent(steps in steps()) {
         let mut world = World::default();
         for (seconds, step) in steps {
             world.wait(seconds);
             world.step(step);
         }
-        world.calm_down();
+        world.quiesce();
 
         prop_assert_eq!((world.state.outbox_len(), world.state.waiting_len()), (0, 0));
         world.check_statuses();
-        let unnotified = Vec::from_iter(world.owed.difference(&world.told));
+        let unnotified = Vec::from_iter(world.expected.difference(&world.notified));
         prop_assert!(unnotified.is_empty(), "{unnotified:?}\n{}", world.state.render());
     }
 }

@@ -1,4 +1,4 @@
-//! Tests of alert outcomes.
+//! Tests for alert outcomes.
 
 use expect_test::expect;
 
@@ -7,9 +7,7 @@ use crate::delivery::conversation::SubjectKey;
 
 #[test]
 fn retransmitted_alerts_are_counted_once() {
-    // `admit NODE GENERATION FIRST RULE...` is a batch of alerts from sequence FIRST on.
-    // The second batch repeats all three alerts and the third repeats `c`, so the counters end with
-    // `accepted 4` and `retransmitted 4`.
+    // The second batch repeats all three alerts, and the third repeats `c`.
     check(
         "
         1s admit web-1 1 1 a b c
@@ -80,10 +78,9 @@ fn gap_is_rejected_with_the_expected_sequence() {
 }
 
 #[test]
-fn spool_belongs_to_its_first_agent_for_ever() {
-    // `admit NODE GENERATION FIRST RULE...` is a batch of alerts from sequence FIRST on.
-    // `web-2=a` is the agent web-2 with spool `a`, which web-1 has used first. web-2 gets a
-    // conflict, however long web-1 has been silent, and then takes a new spool ID.
+fn spool_ownership_is_permanent() {
+    // web-1 uses spool `a` first, so web-2 gets a conflict no matter how long web-1 has been idle.
+    // A real agent would then pick a new spool ID.
     check(
         "
         1s admit web-1=a 1 1 x
@@ -116,10 +113,8 @@ fn spool_belongs_to_its_first_agent_for_ever() {
 
 #[test]
 fn dropped_alerts_are_counted_once_when_an_ack_is_lost() {
-    // `admit NODE GENERATION FIRST RULE...` is a batch of alerts from sequence FIRST on.
-    // The agent misses the first ack, and then reports sequences 1 to 5 as dropped (`skip:5`), 6 as
-    // invalid (`bad`) and 7 as an alert. The cluster already has 1 and 2, so it counts `dropped
-    // (spool full) 3`, also after the batch is repeated.
+    // The agent misses the first ack and then reports alerts 1 to 5 as dropped. The cluster already
+    // has 1 and 2, so it counts three drops, even after the batch is retransmitted.
     check(
         "
         1s admit web-1 1 1 a b
@@ -163,9 +158,8 @@ fn dropped_alerts_are_counted_once_when_an_ack_is_lost() {
 
 #[test]
 fn duplicates_within_the_window_are_only_counted() {
-    // `admit NODE GENERATION FIRST RULE...` is a batch of alerts from sequence FIRST on.
-    // The first alert opens a deduplication window of 300 s. The alerts at 10s and 299s are
-    // duplicates, and the alert at 300s is notified again.
+    // The first alert opens a 300s deduplication window. The alerts at 10s and 299s are duplicates,
+    // and the one at 300s notifies again.
     check(
         "
         0s admit web-1 1 1 shell
@@ -208,9 +202,8 @@ fn duplicates_within_the_window_are_only_counted() {
 
 #[test]
 fn rule_above_its_rate_limit_gets_a_summary() {
-    // `admit NODE GENERATION FIRST RULE...` is a batch of alerts from sequence FIRST on.
-    // `burst-1` to `burst-5` are five findings of one rule, of which one host may notify three at
-    // once. The other two go into a summary, which becomes notification 4 after 60 s.
+    // A single host gets a burst of three notifications per rule. The other two findings go into a
+    // summary, which is enqueued as notification 4 after 60s.
     check(
         "
         0s admit web-1 1 1 burst-1 burst-2 burst-3 burst-4 burst-5
@@ -278,10 +271,8 @@ fn rule_above_its_rate_limit_gets_a_summary() {
 
 #[test]
 fn next_summary_waits_for_a_pending_one() {
-    // `admit NODE GENERATION FIRST RULE...` is a batch of alerts from sequence FIRST on.
-    // Only three findings of the rule `burst` are notified at once. The summary at 60s counts one
-    // alert and is never delivered. The two alerts of the next summary still wait at
-    // 121s, and are enqueued when the first summary is delivered.
+    // The first summary is enqueued at 60s and is still undelivered at 121s. The next summary, with
+    // two alerts, isn't enqueued until the first is delivered.
     check(
         "
         0s admit web-1 1 1 burst-1 burst-2 burst-3 burst-4
@@ -331,7 +322,7 @@ fn next_summary_waits_for_a_pending_one() {
             notification 1 to hook: burst 3dIPznFhASYwObXaUlXO40-1-1-1 suppressed 0, due at 0.000s, 0 attempts
             notification 2 to hook: burst 3dIPznFhASYwObXaUlXO40-1-1-2 suppressed 0, due at 0.000s, 0 attempts
             notification 3 to hook: burst 3dIPznFhASYwObXaUlXO40-1-1-3 suppressed 0, due at 0.000s, 0 attempts
-            notification 4 to hook: burst rate-limited, 1 alerts, due at 60.000s, 0 attempts
+            notification 4 to hook: burst rate-limited, 1 alert, due at 60.000s, 0 attempts
             notification 5 to hook: burst 3dIPznFhASYwObXaUlXO40-1-1-5 suppressed 0, due at 61.000s, 0 attempts
             notification 6 to hook: burst 3dIPznFhASYwObXaUlXO40-1-1-6 suppressed 0, due at 61.000s, 0 attempts
             notification 7 to hook: burst 3dIPznFhASYwObXaUlXO40-1-1-7 suppressed 0, due at 61.000s, 0 attempts
@@ -351,27 +342,27 @@ fn next_summary_waits_for_a_pending_one() {
     );
 }
 
-/// A process that triggers a rule under 50 file names per second must not hide the same attack on
-/// other nodes.
+/// A process that triggers a rule with 50 different filenames per second must not mask the same
+/// attack on other nodes.
 #[test]
-fn noisy_node_does_not_hide_findings_of_others() {
+fn noisy_node_does_not_mask_other_nodes() {
     let mut state = State::default();
-    let mut outcomes = |at_ms: u64, node: &str, rule: &str| {
+    let mut notifies = |at_ms: u64, node: &str, rule: &str| {
         let batch = Batch {
             numbering: Numbering::Direct,
             items: vec![Item::Alert(alert_from(node, rule))],
         };
-        let applied = state.apply(admit(UnixMillis(at_ms), vec![batch]));
+        let result = state.apply(admit(UnixMillis(at_ms), vec![batch]));
         assert_eq!(state.imbalance(), 0);
         let notified = |effect: &Effect| matches!(effect, Effect::NotificationPending { .. });
-        applied.effects.iter().any(notified)
+        result.effects.iter().any(notified)
     };
     for number in 0..3_000 {
-        outcomes(number * 20, "web-1", &format!("critical-{number}"));
+        notifies(number * 20, "web-1", &format!("critical-{number}"));
     }
     for node in ["db-1", "db-2", "build-7"] {
         assert!(
-            outcomes(59_990, node, &format!("critical-{node}")),
+            notifies(59_990, node, &format!("critical-{node}")),
             "{node}"
         );
     }
@@ -379,9 +370,7 @@ fn noisy_node_does_not_hide_findings_of_others() {
 
 #[test]
 fn alert_without_receiver_is_counted() {
-    // `admit NODE GENERATION FIRST RULE...` is a batch of alerts from sequence FIRST on.
-    // The receivers follow the `@`. No route selects `a`, and a time interval mutes `c`: they are
-    // counted as `no route 1` and `muted 1`. Only `b` is notified.
+    // No route matches `a`, and a time interval mutes `c`. Only `b` triggers notifications.
     check(
         "
         0s admit web-1 1 1 a@none b@hook,mail c@muted
@@ -415,9 +404,8 @@ fn alert_without_receiver_is_counted() {
 }
 
 #[test]
-fn alerts_without_sequence_get_one() {
-    // `direct RULE...` is a batch of alerts without a spool.
-    // The state numbers such alerts itself, and continues across batches: 1 and 2, then 3 and 4.
+fn direct_alerts_are_assigned_sequence_numbers() {
+    // The state numbers direct alerts itself, continuing across batches.
     check(
         "
         0s direct a b
@@ -456,12 +444,10 @@ fn alerts_without_sequence_get_one() {
 }
 
 #[test]
-fn notification_stays_until_its_delivery_is_recorded() {
-    // `admit NODE GENERATION FIRST RULE...` is a batch of alerts from sequence FIRST on.
-    // `claim` starts attempts to deliver notifications, and `1/2` means notification 1, attempt 2.
-    // Three notifications are pending. A claimed one cannot be claimed again (2s). At 3s, the
-    // delivered notification 1 is gone, while 2 waits for its retry. At 13s, 2 is delivered and 3
-    // is rejected for good, so none is pending.
+fn notification_is_kept_until_its_result_is_recorded() {
+    // A claimed notification can't be claimed again (2s). By 3s, notification 1 has been delivered
+    // and removed, while notification 2 is waiting for a retry. At 13s, notification 2 is delivered
+    // and notification 3 is permanently rejected, which empties the outbox.
     check(
         "
         0s admit web-1 1 1 a b c
@@ -496,9 +482,9 @@ fn notification_stays_until_its_delivery_is_recorded() {
             incident b: open, 1 findings, 1 alerts
             incident c: open, 1 findings, 1 alerts
             6 rate limits in use
-            notification 2 to hook: b 3dIPznFhASYwObXaUlXO40-1-1-2 suppressed 0, due at 12.000s after no route to host, 1 attempts
+            notification 2 to hook: b 3dIPznFhASYwObXaUlXO40-1-1-2 suppressed 0, due at 12.000s (last error: no route to host), 1 attempts
             notification 3 to hook: c 3dIPznFhASYwObXaUlXO40-1-1-3 suppressed 0, due at 0.000s, 0 attempts
-            last error of hook at 2.000s: no route to host
+            last error for hook at 2.000s: no route to host
             accepted 3
             notified 3
             routed 3
@@ -519,7 +505,7 @@ fn notification_stays_until_its_delivery_is_recorded() {
             incident c: open, 1 findings, 1 alerts
             0 rate limits in use
             failed 3 to hook: c, rejected at 13.000s: 404
-            last error of hook at 13.000s: 404
+            last error for hook at 13.000s: 404
             accepted 3
             notified 3
             routed 3
@@ -536,11 +522,9 @@ fn notification_stays_until_its_delivery_is_recorded() {
 
 #[test]
 fn retry_after_a_leader_failure_is_a_possible_duplicate() {
-    // `admit NODE GENERATION FIRST RULE...` is a batch of alerts from sequence FIRST on.
-    // `claim` starts attempts to deliver notifications, and `1/2` means notification 1, attempt 2.
-    // The claim of the first attempt expires without a result, as when its leader fails. At 10s the
-    // notification is pending again as a `possible duplicate`. Once the second attempt is claimed,
-    // both late commands about the first attempt only count as `stale`.
+    // The first claim expires without a result, as it would after a leader failure, so the
+    // notification is requeued as a possible duplicate. Once the second attempt is claimed, late
+    // commands for the first are counted as stale.
     check(
         "
         0s admit web-1 1 1 a
@@ -601,11 +585,10 @@ fn attempts_after_an_unknown_result_are_possible_duplicates() {
     let mut state = State::default();
     state.apply(command(UnixMillis(0), "admit", &["web-1", "1", "1", "a"]));
 
-    // The one alert causes notification 1, which gets four attempts: `1/2` is the second. A failure
-    // is known not to have arrived. The timeout of the second attempt may have arrived, so all
-    // later attempts are marked.
-    let mut marks = Vec::new();
-    for (attempt, end) in [
+    // The first attempt definitely didn't arrive. The second timed out and may have, so all later
+    // attempts are flagged.
+    let mut flags = Vec::new();
+    for (attempt, result) in [
         ("1/1", "failed"),
         ("1/2", "timeout"),
         ("1/3", "failed"),
@@ -613,17 +596,17 @@ fn attempts_after_an_unknown_result_are_possible_duplicates() {
     ] {
         let at = state.now().plus_ms(10_000);
         state.apply(command(at, "claim", &["1"]));
-        marks.push(
+        flags.push(
             state
                 .notification(NotificationId(1))
                 .unwrap()
                 .unwrap()
                 .possible_duplicate,
         );
-        state.apply(command(at, end, &[attempt]));
+        state.apply(command(at, result, &[attempt]));
         assert_eq!(state.imbalance(), 0);
     }
-    assert_eq!(marks, [false, false, true, true]);
+    assert_eq!(flags, [false, false, true, true]);
     assert_eq!(
         (state.counters().delivered, state.counters().retries),
         (1, 3)
@@ -632,10 +615,8 @@ fn attempts_after_an_unknown_result_are_possible_duplicates() {
 
 #[test]
 fn late_delivery_result_prevents_a_duplicate() {
-    // `admit NODE GENERATION FIRST RULE...` is a batch of alerts from sequence FIRST on.
-    // `claim` starts attempts to deliver notifications, and `1/2` means notification 1, attempt 2.
-    // The result of the attempt arrives after its claim has expired, but before the next claim. It
-    // still counts: the state ends with `delivered 1` and no pending notification.
+    // The result arrives after the claim expires but before the next claim, so it is still
+    // accepted.
     check(
         "
         0s admit web-1 1 1 a
@@ -692,8 +673,7 @@ fn notification_is_the_same_on_every_attempt_and_member() {
         link_key: LinkKey([7; 32]),
     });
 
-    // The agent web-1 sends an alert of the rule `shell` (generation 1, sequence 1), and the leader
-    // claims the first attempt of its notification.
+    // Admit an alert and claim the first delivery attempt.
     state.apply(command(
         UnixMillis(0),
         "admit",
@@ -716,32 +696,31 @@ fn notification_is_the_same_on_every_attempt_and_member() {
     }
 
     // Both members build the same notification.
-    let again = copy.notification(NotificationId(1)).unwrap().unwrap();
+    let second = copy.notification(NotificationId(1)).unwrap().unwrap();
     assert_eq!(
         state.notification(NotificationId(1)).unwrap().unwrap(),
-        again
+        second
     );
 
-    // The key stays the same across attempts. Only the attempt, the mark as a possible duplicate
-    // and the number of duplicate alerts are newer.
-    assert_eq!(first.key, again.key);
+    // The key is stable across attempts. Only the attempt number, the `possible_duplicate` flag and
+    // the duplicate count change.
+    assert_eq!(first.key, second.key);
     assert_eq!((first.attempt, first.possible_duplicate), (1, false));
-    assert_eq!((again.attempt, again.possible_duplicate), (2, true));
-    let Content::Finding(finding) = again.content else {
-        panic!("a finding")
+    assert_eq!((second.attempt, second.possible_duplicate), (2, true));
+    let Content::Finding(finding) = second.content else {
+        panic!("expected a finding")
     };
     assert_eq!((finding.duplicates, &*finding.alert.rule), (1, "shell"));
 }
 
 #[test]
-fn lanes_of_a_spool_are_limited_and_the_least_active_is_evicted() {
+fn least_recently_used_lane_is_evicted() {
     let mut state = State::default();
     let mut output = String::new();
     let lanes = u64::try_from(crate::fleet::producers::LANES_PER_SPOOL_MAX).unwrap();
 
-    // `admit NODE GENERATION FIRST RULE...` is a batch of alerts from sequence FIRST on.
-    // Each generation has a lane of its own, so these batches fill the spool to its limit. The
-    // invalid item `bad` uses a sequence without causing a notification.
+    // Each generation has its own lane, so these batches fill the spool. `bad` consumes a sequence
+    // number without triggering a notification.
     for generation in 1..=lanes {
         run(
             &mut state,
@@ -751,7 +730,7 @@ fn lanes_of_a_spool_are_limited_and_the_least_active_is_evicted() {
     }
     assert_eq!(state.counters().producers_expired, 0);
 
-    // Generation 1 is active again, so a further generation evicts generation 2.
+    // Touch generation 1 so that the next new generation evicts generation 2.
     run(
         &mut state,
         &format!("{}s admit web-1 1 2 bad", lanes + 1),
@@ -788,7 +767,7 @@ fn lanes_of_a_spool_are_limited_and_the_least_active_is_evicted() {
 }
 
 #[test]
-fn new_agent_is_rejected_and_counted_when_the_cluster_has_too_many_spools() {
+fn new_agent_is_rejected_at_the_spool_limit() {
     let mut state = State::default();
     for agent in 0..crate::fleet::producers::SPOOLS_MAX {
         let node = format!("n{agent}");
@@ -804,7 +783,7 @@ fn new_agent_is_rejected_and_counted_when_the_cluster_has_too_many_spools() {
 }
 
 #[test]
-fn spools_of_an_agent_are_limited() {
+fn spools_per_agent_are_limited() {
     let mut state = State::default();
     let mut output = String::new();
     for spool in 1..=crate::fleet::producers::SPOOLS_PER_NODE_MAX {
@@ -815,14 +794,14 @@ fn spools_of_an_agent_are_limited() {
         );
     }
 
-    // A further spool replaces the one that was used least recently, so that an agent that restarts
-    // often is not locked out. Other agents are not affected.
+    // A new spool replaces the least recently used one, so an agent that restarts often isn't
+    // locked out. Other agents are unaffected.
     run(&mut state, "2s admit web-1=s1 1 2 bad", &mut output);
     run(&mut state, "3s admit web-1=more 1 1 bad", &mut output);
     run(&mut state, "3s admit web-2=own 1 1 bad", &mut output);
     assert!(!output.contains("Full"), "{output}");
     let limit = crate::fleet::producers::SPOOLS_PER_NODE_MAX;
-    assert_eq!(state.spools_len(), limit + 1);
+    assert_eq!(state.spool_count(), limit + 1);
 
     // After 30 days without alerts, a spool expires.
     let mut state = restored(&state);
@@ -837,18 +816,18 @@ fn spools_of_an_agent_are_limited() {
         "2600000s admit web-1=again 1 1 bad",
         &mut output,
     );
-    assert_eq!(state.spools_len(), 3);
+    assert_eq!(state.spool_count(), 3);
 }
 
 #[test]
 fn summaries_beyond_the_limit_share_one_notification() {
     let mut state = State::default();
     let mut output = String::new();
-    let bound = crate::delivery::conversations::LIMIT_SUBJECTS_MAX;
-    let rules = bound + 50;
+    let limit = crate::delivery::conversations::LIMIT_SUBJECTS_MAX;
+    let rules = limit + 50;
     for rule in 0..rules {
-        // `r7-1` to `r7-4` are four findings of the rule `r7`. Three trigger notifications, the
-        // fourth is rate-limited.
+        // Each rule gets four findings. Three trigger notifications, and the fourth is
+        // rate-limited.
         let node = format!("web-{rule}");
         let items = (1..=4)
             .map(|number| Item::Alert(alert_from(&node, &format!("r{rule}-{number}"))))
@@ -862,27 +841,25 @@ fn summaries_beyond_the_limit_share_one_notification() {
         ));
     }
 
-    // The 50 rules beyond the limit share one summary about "other rules".
+    // The 50 rules over the limit share one "other rules" summary.
     run(&mut state, "100s tick", &mut output);
     let summaries: Vec<_> = state
         .outbox
         .iter()
-        .filter_map(|(_, row)| match &row.subject.key {
-            SubjectKey::Limit(rule) => Some((&**rule, row.digest.len())),
+        .filter_map(|(_, entry)| match &entry.subject.key {
+            SubjectKey::Limit(rule) => Some((&**rule, entry.digest.len())),
             SubjectKey::IncidentGroup(_) | SubjectKey::Activity(_) | SubjectKey::Group(_) => None,
         })
         .collect();
-    assert_eq!(summaries.len(), bound + 1);
+    assert_eq!(summaries.len(), limit + 1);
     assert!(summaries.contains(&("other rules", 50)));
     assert_eq!(state.imbalance(), 0);
 }
 
 #[test]
-fn duplicate_with_other_receivers_notifies_them() {
-    // `admit NODE GENERATION FIRST RULE...` is a batch of alerts from sequence FIRST on.
-    // The receivers follow the `@`. At 1s, the repeated `a` goes only to the pager, which has not
-    // had it yet. At 2s it is a plain duplicate. At 3s, `b` reaches the pager although its first
-    // alert had no receiver.
+fn duplicate_notifies_new_receivers() {
+    // At 1s, the repeated `a` goes only to the pager, which hasn't seen it yet. At 2s, it is a
+    // plain duplicate. At 3s, `b` reaches the pager even though its first alert had no receiver.
     check(
         "
         0s admit web-1 1 1 a@desk

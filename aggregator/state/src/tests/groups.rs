@@ -1,4 +1,4 @@
-//! Tests of groups, of the same activity on many resources, and of inhibition.
+//! Tests for grouping, activity that spans many resources, and inhibition.
 
 use expect_test::expect;
 
@@ -6,10 +6,8 @@ use super::*;
 
 #[test]
 fn group_respects_group_wait_and_group_interval() {
-    // `admit NODE GENERATION FIRST RULE...` is a batch of alerts from sequence FIRST on.
-    // The group of `chat` has a `group_wait` of 10 s and a `group_interval` of 60 s. So `a` and `b`
-    // are enqueued at 10s, and `c` follows at 70s. At 130s the group is idle, so `d` waits for
-    // `group_wait` again.
+    // `a` and `b` are enqueued after `group_wait` (10s), and `c` follows one `group_interval` later
+    // (70s). By 130s the group is idle, so `group_wait` applies again to `d`.
     check(
         "
         0s admit web-1 1 1 a@chat b@chat
@@ -86,10 +84,8 @@ fn group_respects_group_wait_and_group_interval() {
 
 #[test]
 fn first_finding_is_sent_immediately_without_group_wait() {
-    // `admit NODE GENERATION FIRST RULE...` is a batch of alerts from sequence FIRST on.
-    // The group of `desk` has no `group_wait`, so `a` is enqueued at once. `b` and `c` wait for the
-    // `group_interval` of 60 s. The outcome `notified` only says that an alert was accepted for a
-    // notification.
+    // `desk` has no `group_wait`, so `a` is enqueued immediately, while `b` and `c` wait for the
+    // 60s `group_interval`. The `notified` outcome means only that a notification will be sent.
     check(
         "
         0s admit web-1 1 1 a@desk b@desk c@desk
@@ -132,14 +128,9 @@ fn first_finding_is_sent_immediately_without_group_wait() {
 }
 
 #[test]
-fn group_contains_a_finding_again_after_repeat_interval() {
-    // `admit NODE GENERATION FIRST RULE...` is a batch of alerts from sequence FIRST on.
-    // All four alerts are the finding `a` for the receiver `desk`, whose group has a
-    // `repeat_interval` of 600 s. The deduplication window lasts 300 s.
-    // - 301s: the window has ended, but the group still knows the finding, so alert 2 is a
-    //   duplicate.
-    // - 302s: alert 3 is a duplicate too.
-    // - 650s: the window and the repeat interval have ended: `4 a notified desk`.
+fn finding_is_resent_after_repeat_interval() {
+    // The deduplication window is 300s, but `desk` has a `repeat_interval` of 600s. The alerts at
+    // 301s and 302s are therefore still duplicates, and the one at 650s notifies again.
     check(
         "
         0s admit web-1 1 1 a@desk
@@ -188,11 +179,9 @@ fn group_contains_a_finding_again_after_repeat_interval() {
 
 #[test]
 fn silence_removes_findings_from_groups() {
-    // `admit NODE GENERATION FIRST RULE...` is a batch of alerts from sequence FIRST on.
-    // `silence ID FROM UNTIL MATCHER...` sets a silence, with times in seconds.
-    // The first silence removes `a` while the group of `chat` waits (`routed cancelled 1`). The
-    // second cancels the pending notification with `b` (`cancelled 1`). The group has forgotten
-    // `a`, so it reports `a` at 320s, within its repeat interval of 600 s.
+    // The first silence removes `a` during `group_wait`, and the second cancels the pending
+    // notification for `b`. Because `a` was never sent, it is reported at 320s despite the 600s
+    // `repeat_interval`.
     check(
         "
         0s admit web-1 1 1 a@chat b@chat
@@ -224,9 +213,9 @@ fn silence_removes_findings_from_groups() {
             routed 2
             routed grouped 2
             routed sent later 1
-            routed cancelled 1
+            routed canceled 1
             notifications 1
-            cancelled 1
+            canceled 1
             310s admit web-1 1 3 a@chat
               Accepted { through: Sequence(3) }
               3 a notified chat
@@ -237,7 +226,7 @@ fn silence_removes_findings_from_groups() {
 }
 
 #[test]
-fn notification_shows_the_first_findings_and_counts_the_rest() {
+fn group_notification_lists_every_finding() {
     let mut state = State::default();
     let names: Vec<String> = (0..25).map(|number| format!("a-{number}@chat")).collect();
     let mut output = String::new();
@@ -254,10 +243,10 @@ fn notification_shows_the_first_findings_and_counts_the_rest() {
         .unwrap()
         .content
     else {
-        panic!("a group")
+        panic!("expected a group")
     };
     assert_eq!(
-        (group.spreads.len(), group.findings_len(), group.rule()),
+        (group.spreads.len(), group.finding_count(), group.rule()),
         (25, 25, "a")
     );
     assert_eq!(state.imbalance(), 0);
@@ -268,9 +257,8 @@ fn noisy_host_does_not_hide_others_in_a_group() {
     let mut state = State::default();
     let mut output = String::new();
 
-    // web-1 sends more findings than a notification can name. Then pay-1 sends one finding, and
-    // db-1 a critical one. All go to the group of `chat`, which is sent after 10 s. An alert is
-    // written as `RULE+HOST@RECEIVER`, and comes from web-1 if it names no host.
+    // web-1 sends more findings than a notification can list. pay-1 then sends one finding, and
+    // db-1 sends a critical one.
     let noise: Vec<String> = (0..1_500)
         .map(|number| format!("a-{number}@chat"))
         .collect();
@@ -290,10 +278,10 @@ fn noisy_host_does_not_hide_others_in_a_group() {
         .unwrap()
         .content
     else {
-        panic!("a group")
+        panic!("expected a group")
     };
 
-    // Some findings are omitted, but the critical one is shown first and all hosts are named.
+    // Some findings are omitted, but the critical one is shown first and all hosts are listed.
     assert!(group.omitted > 0);
     assert_eq!(
         (&*group.spreads[0].rule, group.spreads[0].example.is_some()),
@@ -309,11 +297,9 @@ fn noisy_host_does_not_hide_others_in_a_group() {
 }
 
 #[test]
-fn target_is_suppressed_while_its_source_is_active() {
-    // `admit NODE GENERATION FIRST RULE...` is a batch of alerts from sequence FIRST on.
-    // The rule `cause` inhibits the rule `effect` for 60 s, and `both` is source and target at
-    // once. `effect` is notified before the cause and again at 62s. In between, all targets are
-    // `inhibited by 2`, the alert of `cause`.
+fn target_is_inhibited_while_its_source_is_active() {
+    // `cause` (alert 2) inhibits all targets for 60s, including `both`. `effect` triggers a
+    // notification before `cause` arrives and again at 62s.
     check(
         "
         0s admit web-1 1 1 effect cause effect-2 both
@@ -361,12 +347,10 @@ fn target_is_suppressed_while_its_source_is_active() {
 }
 
 #[test]
-fn finding_on_further_resources_is_collected() {
-    // `direct RULE...` is a batch of alerts without a spool.
-    // `a+web-2` is rule `a` on the host web-2, and `^` makes it critical. The first host is
-    // enqueued at once. web-2 and web-3 are collected for 30 s, until 31s, but the critical alert
-    // does not wait. web-5 waits for the next interval, until 331s.
-    // At 700s the spread has ended, so web-6 is enqueued at once.
+fn finding_on_additional_resources_is_batched() {
+    // The first host is reported immediately. web-2 and web-3 are batched until 31s, but the
+    // critical alert doesn't wait. web-5 waits for the next interval, at 331s. By 700s, a full
+    // deduplication window has passed without a new finding, so web-6 is reported immediately.
     check(
         "
         0s direct a+web-1 b+web-1
@@ -433,16 +417,15 @@ fn finding_on_further_resources_is_collected() {
 }
 
 #[test]
-fn rollout_to_a_thousand_nodes_triggers_three_notifications() {
+fn rollout_to_a_thousand_hosts_triggers_three_notifications() {
     for receiver in ["hook", "pager"] {
         let mut state = State::default();
         let mut notifications = Vec::new();
 
-        // Five further nodes report the same rule each second. `shell+node-7` is rule `shell` on
-        // node-7.
+        // Every second, five more hosts report the same rule.
         for second in 0..200 {
             let alerts: Vec<String> = (0..5)
-                .map(|node| format!("shell+node-{}@{receiver}", second * 5 + node))
+                .map(|host| format!("shell+node-{}@{receiver}", second * 5 + host))
                 .collect();
             let line = format!("{second}s direct {}", alerts.join(" "));
             run(&mut state, &line, &mut String::new());
@@ -451,14 +434,14 @@ fn rollout_to_a_thousand_nodes_triggers_three_notifications() {
         run(&mut state, "400s tick", &mut String::new());
         notifications.extend(deliver_all(&mut state));
 
-        // There is one notification for the first node, one after 30 s, and one for the rest.
-        // Together they name every node.
+        // There is one notification for the first host, one after 30s, and one for the rest.
+        // Together they list every host.
         let mut resources = std::collections::BTreeSet::new();
         for notification in &notifications {
             match &notification.content {
                 Content::Finding(finding) => resources.extend([finding.resource.clone()]),
                 Content::Group(group) => resources.extend(group.resources().into_iter().cloned()),
-                Content::RateLimitSummary(_) => panic!("a rollout is no storm"),
+                Content::RateLimitSummary(_) => panic!("a rollout should not be rate-limited"),
             }
         }
         assert_eq!(
@@ -472,11 +455,10 @@ fn rollout_to_a_thousand_nodes_triggers_three_notifications() {
 
 #[test]
 fn pending_finding_keeps_its_highest_priority() {
-    // In both scripts, web-1 and web-2 have a critical alert (`^`), and web-1 is silenced. The
-    // pending notification must stay critical, although a later alert is only a warning.
-    // An alert is written as `RULE+HOST@RECEIVER`, and a silence as `ID FROM UNTIL MATCHER`.
+    // In both scripts, web-1 and web-2 raise a critical alert, and web-1 is silenced. The pending
+    // notification must remain critical even though a later alert is only a warning.
     for commands in [
-        // The later alert repeats the finding of web-2.
+        // The later alert repeats web-2's finding.
         [
             "0s direct shell+web-1^@chat shell+web-2^@chat",
             "10s tick",
@@ -484,7 +466,7 @@ fn pending_finding_keeps_its_highest_priority() {
             "710s tick",
             "711s silence 1 0 800 hostname=web-1",
         ],
-        // The alert of web-3 replaces the silenced one as the example.
+        // web-3's alert replaces the silenced one as the example.
         [
             "0s direct shell+web-1^@chat shell+web-2^@chat",
             "1s silence 1 0 800 hostname=web-1",
@@ -511,11 +493,10 @@ fn pending_finding_keeps_its_highest_priority() {
 }
 
 #[test]
-fn higher_priority_is_news() {
-    // `admit NODE GENERATION FIRST RULE...` is a batch of alerts from sequence FIRST on.
-    // `^` makes an alert critical. The first critical alert of each finding is notified although
-    // the finding is known (alerts 4 to 6), with a group (`desk`, `chat`) and without (`hook`).
-    // After that, critical is nothing new: further alerts are duplicates or acknowledged.
+fn higher_priority_notifies_again() {
+    // A known finding notifies again the first time it becomes critical (alerts 4 to 6), both with
+    // grouping (`desk`, `chat`) and without (`hook`). Later alerts are suppressed, first as
+    // duplicates and then because the incident is acknowledged.
     check(
         "
         0s admit web-1 1 1 a@hook b@desk c@chat c^@chat
@@ -557,13 +538,10 @@ fn higher_priority_is_news() {
 }
 
 #[test]
-fn second_node_with_a_finding_is_named_later() {
-    // `admit NODE GENERATION FIRST RULE...` is a batch of alerts from sequence FIRST on.
-    // `shell+=HOST` is the same finding on each host. Another spool of the first node is a plain
-    // duplicate (2s). The alert of web-1 causes one more notification after 30 s (33s),
-    // and those of web-2 and web-3 cause none. `lab-7=other` is the
-    // agent lab-7 with another spool, and `sent 1/1 first` delivers notification 1 as the message
-    // `first`.
+fn second_host_triggers_one_delayed_notification() {
+    // All hosts report the same finding. An alert from the first host's other spool is a plain
+    // duplicate (at 2s). web-1 triggers one more notification after a 30s delay (at 33s), but web-2
+    // and web-3 don't.
     check(
         "
         0s admit lab-7 1 1 shell+=lab-7
@@ -608,7 +586,7 @@ fn second_node_with_a_finding_is_named_later() {
             incident shell: open, 1 findings, 4 alerts
             0 rate limits in use
             message `first` to hook: open
-            notification 2 to hook: shell 3dIPznFhASYwObXaUlXO40-1-1-1 suppressed 1, attempt 1 claimed at 34.000s by node 1 in term 1
+            notification 2 to hook: shell 3dIPznFhASYwObXaUlXO40-1-1-1 suppressed 1, attempt 1 claimed at 34.000s by member 1 in term 1
             accepted 4
             duplicates 2
             notified 2

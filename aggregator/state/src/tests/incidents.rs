@@ -1,4 +1,5 @@
-//! Incidents and their threads, as a receiver sees them. [`alert`] explains the notation of alerts.
+//! Tests for incidents and their threads, from a receiver's point of view. See [`alert`] for the
+//! alert notation.
 
 use expect_test::expect;
 
@@ -6,11 +7,11 @@ use super::*;
 
 const HOUR_MS: u64 = 3_600_000;
 
-/// Runs a script as [`super::check`] does, and compares the notifications that it causes. All due
-/// notifications are delivered after each line, unless the line ends with `!`. The command
-/// `incidents` prints all incidents.
+/// Like [`super::check`], but compares the resulting notifications. All due notifications are
+/// delivered after each line, unless it ends with `!`. The `incidents` command prints all
+/// incidents.
 ///
-/// The output numbers the messages of each receiver in the order of their first use: `#1`, `#2`.
+/// Each receiver's messages are numbered `#1`, `#2` and so on, in order of first use.
 #[track_caller]
 fn check(script: &str, expected: Expect) {
     let mut state = State::default();
@@ -24,7 +25,7 @@ fn check(script: &str, expected: Expect) {
             continue;
         }
 
-        // The state is restored from a snapshot after each command, as after a change of the leader.
+        // Restore from a snapshot after every command to simulate a leader change.
         let mut result = String::new();
         run(&mut state, line.trim_end_matches('!'), &mut result);
         state = restored(&state);
@@ -42,8 +43,10 @@ fn check(script: &str, expected: Expect) {
                 messages.push(message.clone());
             }
 
-            let mut of_receiver = messages.iter().filter(|(known, _)| known == receiver);
-            let number = 1 + of_receiver.position(|known| *known == message).unwrap();
+            let mut receiver_messages = messages.iter().filter(|(name, _)| name == receiver);
+            let number = 1 + receiver_messages
+                .position(|other| *other == message)
+                .unwrap();
             writeln!(
                 output,
                 "{time} {receiver} #{number} {}",
@@ -61,7 +64,7 @@ fn describe_incidents(state: &State, time: &str, output: &mut String) {
     incidents.sort_by_key(|incident| (incident.first_at, incident.origin.name.clone()));
     for incident in incidents {
         let status = incident.status.name();
-        let findings = incident.findings_len();
+        let findings = incident.finding_count();
         let alerts = incident.alerts;
         let name = &incident.origin.name;
         writeln!(
@@ -72,14 +75,19 @@ fn describe_incidents(state: &State, time: &str, output: &mut String) {
     }
 }
 
-/// Says whether a notification is a new message, a reply or an update, and names its findings.
+/// Formats a notification's kind (new message, reply or update) and its findings.
 fn describe(notification: &Notification) -> String {
     let findings = match &notification.content {
         Content::Finding(finding) => format!("{} on {}", finding.alert.rule, finding.resource),
-        Content::Group(group) => Vec::from_iter(group.spreads.iter().map(|it| &*it.rule)).join(" "),
+        Content::Group(group) => {
+            Vec::from_iter(group.spreads.iter().map(|spread| &*spread.rule)).join(" ")
+        }
         Content::RateLimitSummary(summary) => format!("summary {:?}", summary.examples),
     };
-    let is_reply = notification.incident.as_ref().is_some_and(|it| it.is_reply);
+    let is_reply = notification
+        .incident
+        .as_ref()
+        .is_some_and(|thread| thread.is_reply);
 
     match &notification.event {
         NotificationEvent::Alert if is_reply => format!("reply: {findings}"),
@@ -94,7 +102,7 @@ fn describe(notification: &Notification) -> String {
     }
 }
 
-/// Returns the alerts `RULE...` of one origin for the pager.
+/// Returns script items that send the pager one alert per rule, all from `origin`.
 fn session(origin: &str, rules: &str) -> String {
     Vec::from_iter(
         rules
@@ -125,7 +133,7 @@ fn session_is_one_thread_until_a_more_severe_finding() {
 }
 
 #[test]
-fn stolen_key_inherits_no_decision_about_its_owner() {
+fn decision_does_not_carry_over_to_a_stolen_key() {
     check(
         "0s direct owner/a@pager
         1s acknowledge owner
@@ -147,7 +155,7 @@ fn stolen_key_inherits_no_decision_about_its_owner() {
 }
 
 #[test]
-fn decision_ends_with_its_incident() {
+fn decision_does_not_outlive_its_incident() {
     check(
         "0s direct s/a@pager t/a@pager
         1s resolve s benign
@@ -171,7 +179,7 @@ fn decision_ends_with_its_incident() {
 }
 
 #[test]
-fn programs_get_each_finding_and_replies_come_every_five_minutes() {
+fn integrations_get_each_finding_and_people_get_batched_replies() {
     check(
         "0s direct s/a@pager,log s/b@pager,log
         30s tick
@@ -193,7 +201,7 @@ fn programs_get_each_finding_and_replies_come_every_five_minutes() {
 }
 
 #[test]
-fn backup_on_three_hosts_is_one_message_that_ends_with_the_last_incident() {
+fn multi_host_message_resolves_with_its_last_incident() {
     let host = |name: &str| session("job", &format!("a-1+{name} a-2+{name} b+{name}"));
     check(
         &format!(
@@ -219,7 +227,7 @@ fn backup_on_three_hosts_is_one_message_that_ends_with_the_last_incident() {
 }
 
 #[test]
-fn further_host_wakes_somebody_after_a_decision_about_its_incident_group() {
+fn new_host_pages_after_group_is_acknowledged() {
     check(
         "0s direct s/a+h1@pager s/b+h1^@pager
         1s acknowledge s+h1
@@ -235,7 +243,7 @@ fn further_host_wakes_somebody_after_a_decision_about_its_incident_group() {
 }
 
 #[test]
-fn findings_of_a_resolved_incident_are_sent_only_to_programs() {
+fn resolved_findings_go_only_to_integrations() {
     check(
         "0s direct s/a+h1@pager,hook s/a+h2@pager,hook
         10s resolve s+h2 true_positive
@@ -250,7 +258,7 @@ fn findings_of_a_resolved_incident_are_sent_only_to_programs() {
 }
 
 #[test]
-fn open_finding_that_waited_during_a_decision_wakes_somebody() {
+fn waiting_finding_pages_after_its_thread_is_resolved() {
     check(
         "0s direct s/a+h1@pager s/a+h2@pager
         10s resolve s+h1 benign
@@ -264,7 +272,7 @@ fn open_finding_that_waited_during_a_decision_wakes_somebody() {
 }
 
 #[test]
-fn new_finding_opens_an_acknowledged_incident_and_wakes_somebody_if_it_is_as_severe() {
+fn new_finding_reopens_incident_and_pages_if_equally_severe() {
     check(
         "0s direct s/a@pager
         1s acknowledge s
@@ -287,7 +295,7 @@ fn new_finding_opens_an_acknowledged_incident_and_wakes_somebody_if_it_is_as_sev
 }
 
 #[test]
-fn attack_that_reaches_another_host_of_a_workload_is_news() {
+fn workload_finding_on_another_host_notifies() {
     check(
         "0s direct s/a+=web-1@pager
         5s direct s/a+=web-2@pager s/a+=web-2@pager
@@ -305,7 +313,7 @@ fn attack_that_reaches_another_host_of_a_workload_is_news() {
 }
 
 #[test]
-fn acknowledged_attack_is_news_in_a_place_where_the_incident_had_only_other_findings() {
+fn acknowledged_finding_pages_on_host_that_had_other_findings() {
     check(
         "0s direct s/a+=web-1@pager s/a+=web-2@pager s/b+=web-3@pager
         30s tick
@@ -322,7 +330,7 @@ fn acknowledged_attack_is_news_in_a_place_where_the_incident_had_only_other_find
 }
 
 #[test]
-fn acknowledged_attack_is_news_in_any_number_of_places() {
+fn every_new_location_reopens_an_acknowledged_incident() {
     let mut state = State::default();
     for host in 0..100 {
         let alert = format!("{host}s direct s/a+=web-{host}@pager");
@@ -341,7 +349,7 @@ fn acknowledged_attack_is_news_in_any_number_of_places() {
 }
 
 #[test]
-fn people_are_told_of_16_places_and_of_a_further_one_only_after_a_decision() {
+fn at_most_16_locations_notify_before_a_decision() {
     let alerts = (0..100).map(|host| format!("s/a+=web-{host}@pager"));
     let mut state = state_after(&format!("0s direct {}", Vec::from_iter(alerts).join(" ")));
     assert_eq!(state.counters().notified, 16);
@@ -353,7 +361,7 @@ fn people_are_told_of_16_places_and_of_a_further_one_only_after_a_decision() {
 }
 
 #[test]
-fn severe_message_about_one_host_does_not_cover_news_of_another_after_a_decision() {
+fn reopened_incident_pages_despite_critical_message_for_another_host() {
     check(
         "0s direct s/a+h1^@pager s/a+h2@pager
         30s tick
@@ -367,10 +375,10 @@ fn severe_message_about_one_host_does_not_cover_news_of_another_after_a_decision
     );
 }
 
-/// The second message has a warning and a notice, and a silence takes the warning out of it before
-/// it is sent. The next warning must not become a reply to a mere notice.
+/// The second message contains a warning and a notice, but the warning is silenced before it is
+/// sent. The next warning must not be buried in a reply to the notice.
 #[test]
-fn finding_wakes_somebody_if_a_silence_has_made_the_pending_message_less_severe() {
+fn finding_pages_if_silence_downgraded_the_pending_message() {
     check(
         "0s direct s/a+h1@pager
         1s direct s/a+h2@pager s/n+h1_@pager
@@ -390,7 +398,7 @@ fn finding_wakes_somebody_if_a_silence_has_made_the_pending_message_less_severe(
 }
 
 #[test]
-fn reply_waits_for_its_first_message_and_the_status_for_the_reply() {
+fn message_reply_and_status_are_delivered_in_order() {
     check(
         "0s direct s/a@slack s/b@slack !
         1s claim 1 !
@@ -407,7 +415,7 @@ fn reply_waits_for_its_first_message_and_the_status_for_the_reply() {
 }
 
 #[test]
-fn findings_become_a_message_if_the_first_one_was_cancelled_or_rejected() {
+fn findings_start_a_new_message_if_the_first_was_canceled_or_rejected() {
     check(
         "0s direct s/a@pager t/c@pager t/d@pager u/e@pager u/f@pager !
         1s silence 1 0 99 rule=a !
@@ -435,7 +443,7 @@ fn enqueued_reply_becomes_a_message_if_the_first_one_is_rejected() {
         "0s direct s/a@slack s/b@slack",
         &mut String::new(),
     );
-    assert_eq!(state.dead_letter_pending(), 2);
+    assert_eq!(state.move_pending_to_dead_letters(), 2);
     run(&mut state, "0s resend 1 2", &mut String::new());
 
     let mut sent = Vec::new();
@@ -449,8 +457,8 @@ fn enqueued_reply_becomes_a_message_if_the_first_one_is_rejected() {
         sent.extend(deliver_all(&mut state));
     }
 
-    let described = Vec::from_iter(sent.iter().map(describe));
-    assert_eq!(described, ["message: b on web-1", "reply: c on web-1"]);
+    let descriptions = Vec::from_iter(sent.iter().map(describe));
+    assert_eq!(descriptions, ["message: b on web-1", "reply: c on web-1"]);
     assert_eq!(sent[0].message, sent[1].message);
 }
 
@@ -483,7 +491,7 @@ fn silenced_alerts_and_notices_alone_need_no_decision() {
 }
 
 #[test]
-fn return_of_an_agent_resolves_its_outage() {
+fn reconnecting_agent_resolves_its_outage() {
     check(
         "0s heartbeat db-1
         60s missed db-1 connected
@@ -499,7 +507,7 @@ fn return_of_an_agent_resolves_its_outage() {
 }
 
 #[test]
-fn summary_of_a_rate_limit_names_commands() {
+fn rate_limit_summary_includes_commands() {
     check(
         "0s direct x-1 x-2 x-3 x-4 x-5 !\n60s tick",
         expect![[r#"
@@ -521,7 +529,7 @@ fn state_after(script: &str) -> State {
 }
 
 #[test]
-fn decision_does_not_cover_findings_that_its_author_has_not_seen() {
+fn decision_does_not_cover_unseen_findings() {
     let mut state = state_after("0s direct s/a@pager t/a@pager");
     let seen = ["s", "t"].map(|origin| latest_incident(&state, origin).unwrap().as_seen());
     run(&mut state, "1s direct s/b@pager", &mut String::new());
@@ -530,14 +538,14 @@ fn decision_does_not_cover_findings_that_its_author_has_not_seen() {
     // The resolution is rejected for both incidents.
     let at = UnixMillis(2_000);
     let resolution = Decision::Resolve(Classification::Benign);
-    let applied = state.apply(decide(at, seen.into(), resolution, ""));
+    let result = state.apply(decide(at, seen.into(), resolution, ""));
     assert_eq!(
-        applied.reply,
+        result.reply,
         Reply::UserAction(Err(UserActionError::UnseenFindings))
     );
     assert_eq!(statuses(&state), [IncidentStatus::Open; 2]);
 
-    // The acknowledgement holds only for the incident without news, and the unseen finding pages.
+    // The acknowledgment applies only to the unchanged incident, and the unseen finding pages.
     state.apply(decide(at, seen.into(), Decision::Acknowledge, ""));
     assert_eq!(
         statuses(&state),
@@ -549,7 +557,7 @@ fn decision_does_not_cover_findings_that_its_author_has_not_seen() {
 }
 
 #[test]
-fn reader_of_a_message_has_not_seen_what_waits_or_is_in_a_later_message() {
+fn only_findings_in_the_thread_count_as_seen() {
     for (later, has_seen_all) in [
         ("1s tick", true),
         ("1s direct s/n_@none", true),
@@ -566,10 +574,10 @@ fn reader_of_a_message_has_not_seen_what_waits_or_is_in_a_later_message() {
         let key = deliver_all(&mut first)[0].message;
 
         let state = state_after(&format!("0s direct s/a@pager; {later}"));
-        let now_seen = latest_incident(&state, "s").unwrap().as_seen();
+        let current = latest_incident(&state, "s").unwrap().as_seen();
         let seen = state.incidents_in_message("pager", key);
         assert_eq!(
-            (seen.len(), seen[0] == now_seen),
+            (seen.len(), seen[0] == current),
             (1, has_seen_all),
             "{later}"
         );
@@ -577,7 +585,7 @@ fn reader_of_a_message_has_not_seen_what_waits_or_is_in_a_later_message() {
 }
 
 #[test]
-fn log_and_audit_log_record_the_verdict_with_its_author_and_note() {
+fn resolution_is_logged_and_audited() {
     let state = state_after("0s direct s/a@pager; 5s resolve s true_positive");
     let incident = latest_incident(&state, "s").unwrap();
 
@@ -587,7 +595,12 @@ fn log_and_audit_log_record_the_verdict_with_its_author_and_note() {
         note: "known".into(),
     };
     let receiver = "pager".into();
-    let log = Vec::from_iter(incident.log.iter().map(|it| (it.at.0, it.event.clone())));
+    let log = Vec::from_iter(
+        incident
+            .log
+            .iter()
+            .map(|entry| (entry.at.0, entry.event.clone())),
+    );
     assert_eq!(
         log,
         [(0, IncidentEvent::Notified { receiver }), (5_000, resolved)]
@@ -615,27 +628,32 @@ fn incident_ends_an_hour_after_its_last_alert_or_a_day_after_its_first() {
 }
 
 #[test]
-fn open_incident_stays_for_a_year_and_a_resolved_one_for_90_days() {
+fn only_resolved_incidents_are_removed_after_90_days() {
     let mut state = state_after("0s direct open/a closed/a notice/n_; 0s resolve closed benign");
-    let mut left_after = |days: u64| {
+    let mut remaining_after = |days: u64| {
         run(
             &mut state,
             &format!("{}s tick", days * 86_400),
             &mut String::new(),
         );
-        Vec::from_iter(state.incidents.iter().map(|it| it.origin.name.to_string()))
+        Vec::from_iter(
+            state
+                .incidents
+                .iter()
+                .map(|incident| incident.origin.name.to_string()),
+        )
     };
 
-    assert_eq!(left_after(89), ["open", "closed"]);
-    assert_eq!(left_after(90), ["open"]);
-    assert_eq!(left_after(365), ["open"]);
+    assert_eq!(remaining_after(89), ["open", "closed"]);
+    assert_eq!(remaining_after(90), ["open"]);
+    assert_eq!(remaining_after(365), ["open"]);
 }
 
 #[test]
-fn repeated_alert_id_does_not_lead_into_a_resolved_incident() {
+fn reused_alert_id_does_not_join_a_resolved_incident() {
     let mut state = state_after("0s admit web-1 1 1 s/a; 1s resolve s benign");
 
-    // Further generations make the cluster forget the first one, whose sequences then start over.
+    // Evict the first generation so that its sequence numbers start over.
     for generation in 0..crate::fleet::producers::LANES_PER_SPOOL_MAX {
         let line = format!("2s admit web-1 {} 1 bad", generation + 2);
         run(&mut state, &line, &mut String::new());
@@ -647,7 +665,7 @@ fn repeated_alert_id_does_not_lead_into_a_resolved_incident() {
 }
 
 #[test]
-fn reply_has_the_priority_of_its_thread() {
+fn reply_inherits_thread_priority() {
     let mut state = state_after("0s direct s/a^@pager s/b_@pager s/c_@pager");
     run(&mut state, "30s tick", &mut String::new());
 

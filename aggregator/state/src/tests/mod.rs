@@ -1,5 +1,5 @@
-//! Each test runs a script of commands and compares the outcomes. The counters must balance after
-//! every command.
+//! State machine tests. Most run a script of commands and compare the output with a snapshot; see
+//! [`check`] for the syntax. The counters must balance after every command.
 
 mod agents;
 mod conversations;
@@ -8,9 +8,9 @@ mod groups;
 mod incidents;
 mod outbox;
 mod properties;
+mod quotas;
 mod records;
 mod responses;
-mod shares;
 mod silences;
 mod updates;
 
@@ -30,7 +30,7 @@ use tiercel_proto::v1;
 use super::*;
 use crate::codec::{FORMAT, Stored as _};
 
-/// A single resource, which gets a quarter of the limit, can trigger three notifications at once.
+/// A single resource gets a quarter of the limit, so it can trigger a burst of three notifications.
 const POLICY: Policy = Policy {
     dedup_window_ms: 300_000,
     rule_rate_per_minute: 60,
@@ -39,22 +39,32 @@ const POLICY: Policy = Policy {
 };
 const LEADER: Owner = Owner {
     term: 1,
-    node: 1,
+    member_id: 1,
     run: 7,
 };
 const CLAIM_VALID_MS: u64 = 8_000;
 
-/// Runs a script with one command per line: a time in seconds, then
-/// `admit NODE GENERATION FIRST ITEM...` where an item is `RULE`, `RULE+HOSTNAME`,
-/// `RULE@RECEIVER,RECEIVER`, `skip:COUNT` or `bad`, `direct ITEM...`, `claim ID...`,
-/// `delivered ID/ATTEMPT`, `sent ID/ATTEMPT REFERENCE` for a message that can be updated,
-/// `failed ID/ATTEMPT`, `timeout ID/ATTEMPT`, `refused ID/ATTEMPT` for a rejection that is retried,
-/// `rejected ID/ATTEMPT` for a final one, `expire-claim ID/ATTEMPT`, `fail-claim ID/ATTEMPT` for
-/// receivers with at-most-once delivery, `resend ID...`, `retry RECEIVER`,
-/// `silence NUMBER FROM UNTIL MATCHER...` with times in seconds and matchers without spaces,
-/// `expire-silence NUMBER`, `acknowledge ORIGIN`, `reopen ORIGIN`, `resolve ORIGIN CLASSIFICATION`,
-/// `tick`, `heartbeat AGENT`, `stopped AGENT`, `missed AGENT STATE`, `remove-agent AGENT`,
-/// `watchdog RECEIVER`, or `show`, which prints the state. [`alert`] has the notation of alerts.
+/// Runs a script and compares its output, in which each command is followed by its indented
+/// results.
+///
+/// Each line is a time in seconds followed by a command:
+///
+/// - `admit NODE GENERATION FIRST ITEM...` submits a batch starting at sequence `FIRST`, and
+///   `direct ITEM...` submits one without a spool. An item is an [`alert`] with an optional
+///   `@RECEIVER,...` suffix, `skip:COUNT` for dropped alerts, or `bad` for an invalid alert.
+/// - `claim ID...` starts delivery attempts. Notifications are numbered from 1.
+/// - `delivered`, `failed`, `timeout`, `refused` (a retryable rejection) and `rejected` (a
+///   permanent rejection) complete the attempt `ID/ATTEMPT`.
+/// - `sent ID/ATTEMPT REFERENCE` delivers a message that can be updated later.
+/// - `expire-claim ID/ATTEMPT` expires a claim. `fail-claim` is its at-most-once equivalent.
+/// - `resend ID...`, `retry RECEIVER` and `watchdog RECEIVER` trigger notifications.
+/// - `silence NUMBER FROM UNTIL MATCHER...` and `expire-silence NUMBER` manage silences. Times are
+///   in seconds, and matchers can't contain spaces.
+/// - `acknowledge ORIGIN`, `reopen ORIGIN` and `resolve ORIGIN CLASSIFICATION` triage the origin's
+///   latest incident.
+/// - `heartbeat AGENT`, `stopped AGENT`, `missed AGENT STATE` and `remove-agent AGENT` update an
+///   agent. `STATE` is the state that the leader last saw.
+/// - `tick` advances the clock, and `show` prints the state.
 #[track_caller]
 fn check(script: &str, expected: Expect) {
     let mut state = State::default();
@@ -90,33 +100,34 @@ fn run(state: &mut State, line: &str, output: &mut String) {
         return;
     }
 
-    // A script leaves out the hourly ticks of the leader, so its gaps are no jumps of the clock.
+    // Scripts omit the leader's hourly ticks, so don't treat gaps as clock jumps.
     state.expiry_clock.confirm(at);
-    let applied = state.apply(command_for(state, at, verb, &rest));
-    assert!(state.incidents.are_shares_right(), "after `{line}`");
+    let result = state.apply(command_for(state, at, verb, &rest));
+    assert!(state.incidents.quotas_are_consistent(), "after `{line}`");
     writeln!(output, "{line}").unwrap();
-    describe(&applied, output);
+    describe(&result, output);
 }
 
 pub(crate) fn ada() -> Author {
     Author::new(AuthorKind::Certificate, "ada")
 }
 
-/// Builds the command for a line of a script. `rest` are the words after the verb. [`check`] lists
-/// the verbs and their arguments. A decision is about the latest incident of its origin.
-pub(crate) fn command_for(state: &State, at: UnixMillis, verb: &str, rest: &[&str]) -> Command {
+/// Builds the command for a script line. See [`check`] for the syntax.
+pub(crate) fn command_for(state: &State, at: UnixMillis, verb: &str, args: &[&str]) -> Command {
     let (decision, note) = match verb {
         "acknowledge" => (Decision::Acknowledge, "mine"),
         "reopen" => (Decision::Reopen, ""),
         "resolve" => {
             let mut classifications = Classification::ALL.into_iter();
-            let classification = classifications.find(|it| it.name() == rest[1]).unwrap();
+            let classification = classifications
+                .find(|class| class.name() == args[1])
+                .unwrap();
             (Decision::Resolve(classification), "known")
         }
-        _ => return command(at, verb, rest),
+        _ => return command(at, verb, args),
     };
 
-    let incident = latest_incident(state, rest[0]).map(|incident| incident.as_seen());
+    let incident = latest_incident(state, args[0]).map(|incident| incident.as_seen());
     decide(at, Vec::from_iter(incident), decision, note)
 }
 
@@ -134,17 +145,17 @@ fn decide(at: UnixMillis, incidents: Vec<SeenIncident>, decision: Decision, note
 }
 
 fn latest_incident<'a>(state: &'a State, origin: &str) -> Option<&'a Arc<Incident>> {
-    let of_origin = state
+    let matching = state
         .incidents
         .iter()
-        .filter(|it| &*it.origin.name == origin);
-    of_origin.max_by_key(|incident| (incident.first_at, incident.id))
+        .filter(|incident| &*incident.origin.name == origin);
+    matching.max_by_key(|incident| (incident.first_at, incident.id))
 }
 
 /// Like [`command_for`], for the verbs that do not depend on the state.
-pub(crate) fn command(at: UnixMillis, verb: &str, rest: &[&str]) -> Command {
+pub(crate) fn command(at: UnixMillis, verb: &str, args: &[&str]) -> Command {
     let completion = |result: AttemptResult| {
-        let completions = rest
+        let completions = args
             .iter()
             .map(|text| attempt(text))
             .map(|(id, attempt)| Completion {
@@ -159,16 +170,16 @@ pub(crate) fn command(at: UnixMillis, verb: &str, rest: &[&str]) -> Command {
         }
     };
     match verb {
-        "admit" => admit(at, vec![batch(rest)]),
+        "admit" => admit(at, vec![batch(args)]),
         "direct" => admit(
             at,
             vec![Batch {
                 numbering: Numbering::Direct,
-                items: items(rest),
+                items: items(args),
             }],
         ),
         "claim" => {
-            let ids = rest
+            let ids = args
                 .iter()
                 .map(|id| NotificationId(id.parse().unwrap()))
                 .collect();
@@ -181,9 +192,9 @@ pub(crate) fn command(at: UnixMillis, verb: &str, rest: &[&str]) -> Command {
         }
         "delivered" => completion(AttemptResult::Delivered { reference: None }),
         "sent" => {
-            let (id, attempt) = attempt(rest[0]);
+            let (id, attempt) = attempt(args[0]);
             let result = AttemptResult::Delivered {
-                reference: Some(rest[1].into()),
+                reference: Some(args[1].into()),
             };
             Command::Complete {
                 at,
@@ -196,7 +207,6 @@ pub(crate) fn command(at: UnixMillis, verb: &str, rest: &[&str]) -> Command {
             }
         }
 
-        // Both are retried. The flag says whether the notification may have arrived.
         "failed" => completion(retry(at, false, "no route to host")),
         "timeout" => completion(retry(at, true, "timed out")),
         "refused" => completion(AttemptResult::Retry {
@@ -211,16 +221,16 @@ pub(crate) fn command(at: UnixMillis, verb: &str, rest: &[&str]) -> Command {
         }),
         "expire-claim" => Command::ExpireClaims {
             at,
-            attempts: rest.iter().map(|text| attempt(text)).collect(),
+            attempts: args.iter().map(|text| attempt(text)).collect(),
             failed: Vec::new(),
         },
         "fail-claim" => Command::ExpireClaims {
             at,
             attempts: Vec::new(),
-            failed: rest.iter().map(|text| attempt(text)).collect(),
+            failed: args.iter().map(|text| attempt(text)).collect(),
         },
         "resend" => {
-            let ids = rest
+            let ids = args
                 .iter()
                 .map(|id| NotificationId(id.parse().unwrap()))
                 .collect();
@@ -234,49 +244,48 @@ pub(crate) fn command(at: UnixMillis, verb: &str, rest: &[&str]) -> Command {
             at,
             author: ada(),
             action: UserAction::RetryNow {
-                receiver: rest[0].into(),
+                receiver: args[0].into(),
             },
         },
         "tick" => Command::Tick { at },
         "silence" => Command::UserAction {
             at,
             author: ada(),
-            action: UserAction::SetSilence(silence(rest)),
+            action: UserAction::SetSilence(silence(args)),
         },
         "expire-silence" => Command::UserAction {
             at,
             author: ada(),
             action: UserAction::ExpireSilence {
-                id: silence_id(rest[0]),
+                id: silence_id(args[0]),
             },
         },
-        // The last argument of `update_agents` is the rule of the alert that reports the change.
         "heartbeat" => update_agents(
             at,
-            rest[0],
+            args[0],
             AgentChange::Heartbeat(AgentReport {
                 version: "1".into(),
                 ..AgentReport::default()
             }),
             "online",
         ),
-        "stopped" => update_agents(at, rest[0], AgentChange::Stopped, "unused"),
+        "stopped" => update_agents(at, args[0], AgentChange::Stopped, "unused"),
         "missed" => {
             let was = AgentState::ALL
                 .into_iter()
-                .find(|state| state.name() == rest[1])
+                .find(|state| state.name() == args[1])
                 .unwrap();
-            update_agents(at, rest[0], AgentChange::Missed { was }, "offline")
+            update_agents(at, args[0], AgentChange::Missed { was }, "offline")
         }
         "watchdog" => Command::SendWatchdog {
             at,
-            alert: alert("watchdog", rest[0]),
+            alert: alert("watchdog", args[0]),
         },
         "remove-agent" => Command::UserAction {
             at,
             author: ada(),
             action: UserAction::RemoveAgent {
-                agent: rest[0].into(),
+                agent: args[0].into(),
             },
         },
         other => panic!("unknown verb {other}"),
@@ -332,7 +341,7 @@ fn silence(words: &[&str]) -> Silence {
 }
 
 fn key(text: &str) -> u128 {
-    crate::keys::hash_texts(0, [text])
+    crate::keys::hash_strings(0, [text])
 }
 
 fn silence_id(number: &str) -> uuid::Uuid {
@@ -401,13 +410,13 @@ fn item(word: &str) -> Item {
 
 /// Builds an alert from the notation `[ORIGIN/]RULE[-NUMBER][+HOST][^|_]`.
 ///
-/// * Each number is another finding of the rule. A final `^` makes the alert critical, and a final
-///   `_` a notice. The host is `web-1` by default, and is the sender too.
-/// * The origin is named `ORIGIN`, or `ORIGIN+HOST` if the notation has a host. Without `ORIGIN`, the
-///   finding takes its place, and so has an incident of its own.
-/// * With `+=HOST`, the host is no part of origin and finding, as for the replicas of a workload.
+/// * Each `NUMBER` is a separate finding. A trailing `^` makes the alert critical, and a trailing
+///   `_` makes it a notice. The host defaults to `web-1` and is also the sender.
+/// * The origin is named `ORIGIN`, or `ORIGIN+HOST` if a host is given. `ORIGIN` defaults to the
+///   finding's name, which gives each finding its own incident.
+/// * `+=HOST` leaves the host out of the origin and finding, as with workload replicas.
 ///
-/// `receivers` are separated by commas. `none` stands for no route, and `muted` for a muted one.
+/// `receivers` is a comma-separated list, `none` for no route, or `muted` for a muted route.
 fn alert(notation: &str, receivers: &str) -> StoredAlert {
     let (origin, rule) = notation
         .split_once('/')
@@ -482,7 +491,7 @@ fn alert(notation: &str, receivers: &str) -> StoredAlert {
     }
 }
 
-/// An alert of an agent about its own node.
+/// Builds an alert that an agent raised on its own node.
 pub(crate) fn alert_from(node: &str, rule: &str) -> StoredAlert {
     let sender = Sender {
         kind: SenderKind::Agent,
@@ -496,10 +505,10 @@ pub(crate) fn alert_from(node: &str, rule: &str) -> StoredAlert {
     }
 }
 
-/// Returns the target for the name of a receiver in a script.
-/// `chat` gets one group with a `group_wait` of ten seconds, a `group_interval` of a minute and a
-/// `repeat_interval` of ten minutes; `desk` is the same without `group_wait`. People read `pager`,
-/// `slack` and `inbox`, and programs read all other receivers.
+/// Returns the target for a receiver named in a script. `chat` has a single group with a
+/// `group_wait` of 10 seconds, a `group_interval` of 1 minute and a `repeat_interval` of 10
+/// minutes. `desk` is the same but has no `group_wait`. `pager`, `slack` and `inbox` are read by
+/// people, and all other receivers are integrations.
 fn target(receiver: &str) -> Target {
     let wait_ms = match receiver {
         "chat" => 10_000,
@@ -507,10 +516,10 @@ fn target(receiver: &str) -> Target {
         "pager" | "slack" | "inbox" => {
             return Target {
                 audience: Audience::People,
-                ..Target::alone(receiver)
+                ..Target::ungrouped(receiver)
             };
         }
-        _ => return Target::alone(receiver),
+        _ => return Target::ungrouped(receiver),
     };
     let key = GroupKey(if receiver == "chat" { 1 } else { 2 });
     let labels = vec![("source".into(), "syscall".into())];
@@ -523,7 +532,7 @@ fn target(receiver: &str) -> Target {
     };
     Target {
         receiver: receiver.into(),
-        audience: Audience::Programs,
+        audience: Audience::Integrations,
         group: Some(Arc::new(group)),
     }
 }
@@ -553,10 +562,10 @@ fn attempt(text: &str) -> (NotificationId, u32) {
     )
 }
 
-/// Appends the reply and the effects of a command to the output of a script. The line of an alert
-/// has its sequence, its rule and its outcome.
-fn describe(applied: &Applied, output: &mut String) {
-    match &applied.reply {
+/// Appends a command's reply and effects to the script output. Each alert is printed as
+/// `SEQUENCE RULE OUTCOME`.
+fn describe(apply_result: &ApplyResult, output: &mut String) {
+    match &apply_result.reply {
         Reply::Admitted(replies) => {
             for reply in replies {
                 writeln!(output, "  {reply:?}").unwrap();
@@ -573,7 +582,7 @@ fn describe(applied: &Applied, output: &mut String) {
         Reply::MembershipChanged(result) => writeln!(output, "  {result:?}").unwrap(),
         Reply::UserAction(Err(error)) => writeln!(output, "  rejected: {error}").unwrap(),
     }
-    for effect in &applied.effects {
+    for effect in &apply_result.effects {
         match effect {
             Effect::Record(record) => {
                 let outcome = match &record.outcome {
@@ -605,15 +614,15 @@ fn describe(applied: &Applied, output: &mut String) {
     }
 }
 
-/// The state after a snapshot and restore.
+/// Round-trips the state through a snapshot.
 fn restored(state: &State) -> State {
     State::from_format(FORMAT, &state.to_format(FORMAT).unwrap()).unwrap()
 }
 
-/// Delivers the notifications that are due, also those that become due by it, and returns them.
+/// Delivers notifications until none are due, and returns them.
 ///
-/// `slack` and `hook` name a new message after its notification, such as `m7`. `pager` and `chat`
-/// identify messages by their keys. Other receivers cannot update their messages.
+/// `slack` and `hook` derive a new message's ID from its notification ID, such as `m7`. `pager` and
+/// `chat` identify messages by key. Other receivers can't update their messages.
 fn deliver_all(state: &mut State) -> Vec<Notification> {
     let mut delivered = Vec::new();
     while let Some(id) = next_due(state) {

@@ -13,7 +13,7 @@ use crate::delivery::conversation::SubjectKey;
 enum Step {
     Send {
         node: usize,
-        back: u64,
+        rewind: u64,
         items: Vec<String>,
     },
     Direct {
@@ -55,21 +55,20 @@ enum Step {
 }
 
 /// Returns the name of a finding such as `r1-4`. The findings share three rules.
-fn name(rule: u8) -> String {
+fn finding_name(rule: u8) -> String {
     format!("r{}-{rule}", rule % 3)
 }
 
-/// Generates random steps, each with the milliseconds that pass before it. Alerts have the notation
-/// of the scripts (see [`super::check`]), and the numbers before `=>` are weights.
+/// Generates random steps, each preceded by a delay in milliseconds. See [`super::check`] for the
+/// notation.
 fn steps() -> impl Strategy<Value = Vec<(u64, Step)>> {
-    // What follows the name of a finding: `+HOST` for another host, and `^` for a critical alert.
-    let finding = prop::sample::select(vec!["", "^", "+web-2", "+web-2^", "+db-7"]);
+    let suffixes = prop::sample::select(vec!["", "^", "+web-2", "+web-2^", "+db-7"]);
 
-    // One item of a batch. Most are alerts, written `FINDING@RECEIVERS`. The others take part in an
-    // inhibition, stand for alerts that the agent dropped (`skip`), or are invalid (`bad`).
+    // Most batch items are ordinary alerts. The rest exercise inhibition, dropped alerts and
+    // invalid alerts.
     let word = prop_oneof![
-        8 => (0_u8..12, finding, prop::sample::select(vec!["hook", "hook,mail", "chat", "mail,desk", "chat,desk", "pager", "none"]))
-            .prop_map(|(rule, finding, receivers)| format!("{}{finding}@{receivers}", name(rule))),
+        8 => (0_u8..12, suffixes, prop::sample::select(vec!["hook", "hook,mail", "chat", "mail,desk", "chat,desk", "pager", "none"]))
+            .prop_map(|(rule, suffix, receivers)| format!("{}{suffix}@{receivers}", finding_name(rule))),
         1 => prop::sample::select(vec!["cause", "effect@chat", "both@mail"]).prop_map(str::to_owned),
         1 => (1_u64..9).prop_map(|count| format!("skip:{count}")),
         1 => Just("bad".to_owned()),
@@ -90,9 +89,9 @@ fn steps() -> impl Strategy<Value = Vec<(u64, Step)>> {
     ]);
     let matchers = matchers.prop_map(str::to_owned);
 
-    // The IDs of notifications and silences are guessed, so some steps name unknown ones.
+    // Notification and silence IDs are random, so some won't exist.
     let step = prop_oneof![
-        6 => (0_usize..3, 0_u64..6, items()).prop_map(|(node, back, items)| Step::Send { node, back, items }),
+        6 => (0_usize..3, 0_u64..6, items()).prop_map(|(node, rewind, items)| Step::Send { node, rewind, items }),
         1 => items().prop_map(|items| Step::Direct { items }),
         3 => (1_u64..80, 1_u64..9).prop_map(|(first, count)| Step::Claim { first, count }),
         4 => (1_u64..80, 1_u32..3, verbs).prop_map(|(id, attempt, verb)| Step::Complete { id, attempt, verb }),
@@ -100,41 +99,43 @@ fn steps() -> impl Strategy<Value = Vec<(u64, Step)>> {
         1 => (1_u64..5, 0_u64..900, 0_u64..600, matchers)
             .prop_map(|(number, from, length, matcher)| Step::Silence { number, from, length, matcher }),
         1 => (1_u64..5).prop_map(|number| Step::ExpireSilence { number }),
-        1 => (0_u8..12).prop_map(|rule| Step::Acknowledge { rule: name(rule) }),
-        1 => (0_u8..12).prop_map(|rule| Step::Reopen { rule: name(rule) }),
+        1 => (0_u8..12).prop_map(|rule| Step::Acknowledge { rule: finding_name(rule) }),
+        1 => (0_u8..12).prop_map(|rule| Step::Reopen { rule: finding_name(rule) }),
         1 => (1_u64..80, 1_u64..9).prop_map(|(first, count)| Step::Resend { first, count }),
         1 => Just(Step::Tick),
     ];
     prop::collection::vec((0_u64..40_000, step), 1..120)
 }
 
-/// Converts steps to commands. Also returns the number of alerts and of skipped alerts.
-///
-/// Each step is written as the words of a line of a script (see [`super::check`]). The two numbers
-/// count an item only once, even if it is retransmitted.
+/// Converts steps to commands. Also returns the alert and skipped alert counts, excluding
+/// retransmissions.
 fn commands(steps: &[(u64, Step)]) -> (Vec<Command>, u64, u64) {
     let mut now = UnixMillis(0);
 
-    // A decision needs the ID of its incident, which only the state knows.
+    // Decisions need incident IDs, which the state assigns.
     let mut state = State::default();
 
-    // All items so far: those that each node has sent, and those that came without a spool.
+    // Track every item sent so far, whether from a node's spool or directly.
     let mut sent: BTreeMap<usize, Vec<String>> = BTreeMap::new();
     let (mut direct, mut commands) = (Vec::new(), Vec::new());
-    for (passed_ms, step) in steps {
-        now = now.plus_ms(*passed_ms);
+    for (delay_ms, step) in steps {
+        now = now.plus_ms(*delay_ms);
         let attempt_word = |id: &u64, attempt: &u32| format!("{id}/{attempt}");
         let next = match step {
-            Step::Send { node, back, items } => {
-                // The batch repeats the last `back` items of its node, as after a lost ack.
+            Step::Send {
+                node,
+                rewind,
+                items,
+            } => {
+                // Retransmit the node's last `rewind` items, as if an ack was lost.
                 let sent = sent.entry(*node).or_default();
-                let from = sent.len().saturating_sub(usize::try_from(*back).unwrap());
+                let from = sent.len().saturating_sub(usize::try_from(*rewind).unwrap());
                 sent.extend(items.iter().cloned());
 
-                // Sequences start at 1, and an item for skipped alerts uses one for each of them.
+                // Sequence numbers start at 1, and a skip item consumes one per skipped alert.
                 let first = 1 + sent[..from]
                     .iter()
-                    .map(|word| item(word).sequences())
+                    .map(|word| item(word).sequence_count())
                     .sum::<u64>();
                 let generation = "1".to_owned();
                 let header = [format!("web-{node}"), generation, first.to_string()];
@@ -215,7 +216,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(96))]
 
     /// Every alert is counted once, the counters balance after every command, and a replica
-    /// restored from a snapshot in the middle reaches an identical state.
+    /// restored from a mid-script snapshot reaches an identical state.
     #[test]
     fn replicas_agree_and_nothing_is_lost(steps in steps(), cut in any::<prop::sample::Index>()) {
         let (commands, alerts, _) = commands(&steps);
@@ -238,16 +239,16 @@ proptest! {
         prop_assert_eq!(leader.to_format(FORMAT).unwrap(), follower.to_format(FORMAT).unwrap());
     }
 
-    /// The predicted outcome of an alert is the real one, and its receivers get a notification with
-    /// it at the predicted time and not earlier.
+    /// An alert has the predicted outcome, and its receivers are notified at the predicted time and
+    /// no earlier.
     #[test]
-    fn predictions_come_true(steps in steps(), rule in 0_u8..12, end in "[+^]?", receivers in "(hook|chat|desk|pager)(,mail)?") {
-        // Predict the outcome of one more alert in a random state, and then really admit the alert.
+    fn predictions_match_outcomes(steps in steps(), rule in 0_u8..12, end in "[+^]?", receivers in "(hook|chat|desk|pager)(,mail)?") {
+        // Predict the outcome of one more alert in a random state, and then admit it.
         let mut state = State::default();
         commands(&steps).0.into_iter().for_each(|command| drop(state.apply(command)));
 
-        // `end` varies the alert: `+` moves it to the new host web-9, and `^` makes it critical.
-        let alert = alert(&format!("{}{}", name(rule), end.replace('+', "+web-9")), &receivers);
+        // A `+` suffix moves the alert to a new host, web-9.
+        let alert = alert(&format!("{}{}", finding_name(rule), end.replace('+', "+web-9")), &receivers);
         let now = state.now().plus_ms(1_000);
         let predicted = state.explain(&alert, &POLICY, now);
         let applied = state.apply(admit(now, vec![Batch { numbering: Numbering::Direct, items: vec![Item::Alert(alert.clone())] }]));
@@ -258,15 +259,15 @@ proptest! {
         let (id, outcome) = (record.unwrap().id, &record.unwrap().outcome);
         prop_assert_eq!(&predicted.outcome, outcome);
 
-        // A millisecond before its predicted time, a receiver must have no notification with this
-        // alert. At that time it must have one, if it accepts everything at once.
+        // The alert must not be in the outbox 1ms before the predicted time. It must be there at
+        // the predicted time, assuming that the receiver accepts everything instantly.
         for (receiver, at) in predicted.notified_at {
-            let has_alert = |state: &State, is_exact: bool| state.outbox.iter().any(|(_, row)| {
-                let is_summarised = row.subject.key == SubjectKey::Limit(alert.rule.clone()) && row.digest.until == now;
-                let is_named = row.digest.named().any(|entry| {
+            let has_alert = |state: &State, is_exact: bool| state.outbox.iter().any(|(_, queued)| {
+                let is_summarized = queued.subject.key == SubjectKey::Limit(alert.rule.clone()) && queued.digest.until == now;
+                let is_named = queued.digest.named().any(|entry| {
                     if is_exact { entry.alert_id == id } else { entry.fingerprint == alert.fingerprint }
                 });
-                row.receiver == receiver && !row.is_update() && (is_named || is_summarised)
+                queued.receiver == receiver && !queued.is_update() && (is_named || is_summarized)
             });
 
             let mut later = state.clone();
@@ -275,18 +276,18 @@ proptest! {
                 prop_assert!(!has_alert(&later, true), "{receiver} before {at}:\n{}", later.render());
             }
             later.apply(Command::Tick { at });
-            let earlier: Vec<_> = later.outbox.iter().map(|(id, row)| (*id, row.clone())).collect();
-            for (id, row) in earlier {
+            let earlier: Vec<_> = later.outbox.iter().map(|(id, queued)| (*id, queued.clone())).collect();
+            for (id, queued) in earlier {
                 if !has_alert(&later, false) {
                     later.outbox.take(id);
-                    later.continue_after(&row, &mut Vec::new());
+                    later.unblock_dependents(&queued, &mut Vec::new());
                 }
             }
             // A silence that starts in the meantime cancels the notification.
-            let is_cancelled = later.silences().any(|silence| {
-                silence.starts_at > now && silence.starts_at <= at && silence.matchers.hold(&alert)
+            let is_canceled = later.silences().any(|silence| {
+                silence.starts_at > now && silence.starts_at <= at && silence.matchers.all_match(&alert)
             });
-            prop_assert!(is_cancelled || has_alert(&later, false), "{receiver} at {at}:\n{}", later.render());
+            prop_assert!(is_canceled || has_alert(&later, false), "{receiver} at {at}:\n{}", later.render());
         }
     }
 

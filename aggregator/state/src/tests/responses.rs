@@ -1,20 +1,21 @@
-//! The records of responses go into the log of an incident, within limits, and are no findings.
+//! Tests for response records. They're added to an incident's log, up to a limit, and don't count
+//! as findings.
 
 use tiercel_proto::response::{Action, Outcome, Record, Requester};
 
 use super::*;
 
-/// Admits a record of an agent about the origin of `about`.
-fn send(state: &mut State, about: &StoredAlert, agent: &str, record: &Record) {
+/// Admits a response record from `agent` with the same origin as `trigger`.
+fn admit_record(state: &mut State, trigger: &StoredAlert, agent: &str, record: &Record) {
     let stored = StoredAlert {
-        origin: about.origin.clone(),
+        origin: trigger.origin.clone(),
         response: Some(Box::new(record.clone())),
         ..alert_from(agent, "record")
     };
-    take(state, stored);
+    admit_alert(state, stored);
 }
 
-fn take(state: &mut State, alert: StoredAlert) {
+fn admit_alert(state: &mut State, alert: StoredAlert) {
     let batch = Batch {
         numbering: Numbering::Direct,
         items: vec![Item::Alert(alert)],
@@ -30,7 +31,7 @@ fn record(id: u32, outcome: Outcome) -> Record {
     }
 }
 
-fn logged(state: &State) -> Vec<Outcome> {
+fn logged_outcomes(state: &State) -> Vec<Outcome> {
     let entries = state.incidents().flat_map(|incident| &incident.log);
     let outcomes = entries.filter_map(|entry| {
         let IncidentEvent::Responded { record, .. } = &entry.event else {
@@ -42,10 +43,10 @@ fn logged(state: &State) -> Vec<Outcome> {
 }
 
 #[test]
-fn record_is_logged_once_and_only_by_an_agent_of_the_incident() {
+fn record_is_logged_once_and_only_from_an_involved_agent() {
     let mut state = State::default();
     let attack = alert_from("web-1", "miner");
-    take(&mut state, attack.clone());
+    admit_alert(&mut state, attack.clone());
     let before = Arc::clone(state.incidents().next().unwrap());
 
     let by_id = Record {
@@ -56,14 +57,14 @@ fn record_is_logged_once_and_only_by_an_agent_of_the_incident() {
         },
         ..record(2, Outcome::Applied)
     };
-    send(&mut state, &attack, "evil", &record(1, Outcome::Applied));
-    send(&mut state, &attack, "evil", &by_id);
-    assert_eq!(logged(&state), []);
+    admit_record(&mut state, &attack, "evil", &record(1, Outcome::Applied));
+    admit_record(&mut state, &attack, "evil", &by_id);
+    assert_eq!(logged_outcomes(&state), []);
 
     for outcome in [Outcome::Applied, Outcome::Applied, Outcome::Undone] {
-        send(&mut state, &attack, "web-1", &record(1, outcome));
+        admit_record(&mut state, &attack, "web-1", &record(1, outcome));
     }
-    assert_eq!(logged(&state), [Outcome::Applied, Outcome::Undone]);
+    assert_eq!(logged_outcomes(&state), [Outcome::Applied, Outcome::Undone]);
 
     let after = Vec::from_iter(state.incidents());
     assert_eq!(after.len(), 1);
@@ -78,28 +79,28 @@ fn record_is_logged_once_and_only_by_an_agent_of_the_incident() {
 fn rejections_leave_room_for_an_action_and_are_charged_to_their_agent() {
     let mut state = State::default();
     let attack = alert_from("web-1", "miner");
-    take(&mut state, attack.clone());
+    admit_alert(&mut state, attack.clone());
 
     for id in 0..1_000 {
-        send(&mut state, &attack, "web-1", &record(id, Outcome::Rejected));
+        admit_record(&mut state, &attack, "web-1", &record(id, Outcome::Rejected));
     }
-    send(
+    admit_record(
         &mut state,
         &attack,
         "web-1",
         &record(1_000, Outcome::Applied),
     );
 
-    let logged = logged(&state);
+    let logged = logged_outcomes(&state);
     assert_eq!((logged.len(), logged.last()), (26, Some(&Outcome::Applied)));
-    assert!(state.incidents.are_shares_right());
+    assert!(state.incidents.quotas_are_consistent());
 }
 
 #[test]
-fn alert_that_imitates_a_record_is_an_ordinary_finding() {
+fn spoofed_record_is_an_ordinary_finding() {
     let mut state = State::default();
     let attack = alert_from("web-1", "miner");
-    take(&mut state, attack.clone());
+    admit_alert(&mut state, attack.clone());
 
     let mut alert = v1::OriginFields::default().to_alert("web-1");
     alert.rule = "Tiercel response".into();
@@ -108,12 +109,12 @@ fn alert_that_imitates_a_record_is_an_ordinary_finding() {
         alert.add_field(&name, value);
     }
     let body = v1::Alert::from(&alert).encode_to_vec().into();
-    let imitation = StoredAlert {
+    let spoofed = StoredAlert {
         origin: attack.origin,
         ..StoredAlert::new(&alert, attack.sender, body)
     };
-    take(&mut state, imitation);
+    admit_alert(&mut state, spoofed);
 
-    assert_eq!(logged(&state), []);
+    assert_eq!(logged_outcomes(&state), []);
     assert_eq!(state.incidents().next().unwrap().rules.len(), 2);
 }

@@ -1,10 +1,10 @@
-//! Tests of messages that receivers update.
+//! Tests for updating previously sent messages.
 
 use super::*;
 
-/// Runs a script, and compares the notifications that are then due for `hook`.
-/// Each is written as `ID EVENT REFERENCE xALERTS [in THREAD]`. The reference is the message that
-/// the notification edits, and the thread is the message to which it replies.
+/// Runs a script and compares the notifications that are then due for `hook`. Each is formatted as
+/// `ID EVENT REFERENCE xALERTS [in THREAD]`, where `REFERENCE` is the message that it edits and
+/// `THREAD` is the message that it replies to.
 #[track_caller]
 fn check(script: &str, expected: &str) {
     let (mut leader, mut output) = (State::default(), String::new());
@@ -20,8 +20,7 @@ fn check(script: &str, expected: &str) {
             "after `{line}`:\n{}",
             leader.render()
         );
-        // The leader fails after each command, and a member that was restored from a snapshot takes
-        // over.
+        // Fail over to a member restored from a snapshot after every command.
         leader = restored(&leader);
     }
     let receiver = "hook".into();
@@ -29,25 +28,25 @@ fn check(script: &str, expected: &str) {
     let notifications = due
         .iter()
         .map(|id| leader.notification(*id).unwrap().unwrap());
-    let described = notifications.map(|it| {
-        let Content::Finding(finding) = &it.content else {
-            panic!("{it:?}")
+    let descriptions = notifications.map(|notification| {
+        let Content::Finding(finding) = &notification.content else {
+            panic!("{notification:?}")
         };
-        let thread = it
+        let thread = notification
             .thread
             .as_deref()
             .map(|thread| format!(" in {thread}"))
             .unwrap_or_default();
         format!(
             "{} {:?} {:?} x{}{thread}",
-            it.id,
-            it.event,
-            it.reference.as_deref(),
+            notification.id,
+            notification.event,
+            notification.reference.as_deref(),
             1 + finding.duplicates
         )
     });
     assert_eq!(
-        described.collect::<Vec<_>>().join("\n"),
+        descriptions.collect::<Vec<_>>().join("\n"),
         expected,
         "\n{output}\n{}",
         leader.render()
@@ -56,14 +55,12 @@ fn check(script: &str, expected: &str) {
 
 #[test]
 fn repeated_finding_updates_its_message() {
-    // `admit NODE GENERATION SEQUENCE RULE` is an alert, and `sent ID/ATTEMPT MESSAGE` a delivery.
-    // An expectation is the next notification: `ID EVENT EDITED_MESSAGE xALERTS [in THREAD]`.
-    // Every script begins with finding `a`, which is sent as message C1.
+    // Every script starts with finding `a`, which is sent as message C1.
     let first = "0s admit web-1 1 1 a
         1s claim 1
         2s sent 1/1 C1";
 
-    // After the deduplication window of 300 s, the same finding edits its message.
+    // After the 300s deduplication window, a repeat of the finding edits the original message.
     check(
         &format!("{first}\n301s admit web-1 1 2 a"),
         "2 Alert Some(\"C1\") x2",
@@ -75,7 +72,7 @@ fn repeated_finding_updates_its_message() {
         "2 Alert None x1",
     );
 
-    // A higher priority (`^`) or a later incident needs a new message, which people notice.
+    // A higher priority or a later incident gets a new message so that people notice it.
     check(
         &format!("{first}\n301s admit web-1 1 2 a^"),
         "2 Alert None x1",
@@ -85,8 +82,8 @@ fn repeated_finding_updates_its_message() {
         "2 Alert None x1",
     );
 
-    // A duplicate is only counted at first. The message gets the count two windows after its
-    // delivery.
+    // At first, a duplicate is only counted. The message's alert count is updated two deduplication
+    // windows after delivery.
     check(&format!("{first}\n3s admit web-1 1 2 a\n601s tick"), "");
     check(
         &format!("{first}\n3s admit web-1 1 2 a\n602s tick"),
@@ -96,21 +93,19 @@ fn repeated_finding_updates_its_message() {
 
 #[test]
 fn status_is_sent_to_receivers_that_can_update_their_message() {
-    // `admit NODE GENERATION SEQUENCE RULE` is an alert, and `sent ID/ATTEMPT MESSAGE` a delivery.
-    // An expectation is the next notification,
-    // `ID EVENT EDITED_MESSAGE xALERTS [in THREAD]`, or "" if nothing is due.
     let acknowledged = "Acknowledged { by: \"ada\", note: \"mine\" }";
     let first = "0s admit web-1 1 1 a
         1s claim 1";
 
-    // A receiver that returned no reference to its message gets no status.
+    // A receiver that didn't return a message reference gets no status updates.
     check(&format!("{first}\n2s delivered 1/1\n3s acknowledge a"), "");
 
-    // With the reference C1, the status edits the message and replies to it.
+    // With reference C1, a status update edits the message and replies to it.
     let sent = format!("{first}\n2s sent 1/1 C1\n3s acknowledge a");
     check(&sent, &format!("2 {acknowledged} Some(\"C1\") x1 in C1"));
 
-    // A resolution is sent too. Whatever its verdict, the next alert gets a new message.
+    // Resolutions are sent too. Regardless of the classification, the next alert gets a new
+    // message.
     let resolved = format!("{sent}\n4s claim 2\n4s sent 2/1 C1\n4s resolve a benign");
     check(
         &resolved,
@@ -121,7 +116,7 @@ fn status_is_sent_to_receivers_that_can_update_their_message() {
         "4 Alert None x1",
     );
 
-    // An update waits until the update before it is delivered, so that both arrive in order.
+    // An update waits for the previous one so that they arrive in order.
     let sending = format!("{sent}\n4s claim 2\n5s reopen a");
     check(&sending, "");
     check(
@@ -131,7 +126,7 @@ fn status_is_sent_to_receivers_that_can_update_their_message() {
 }
 
 #[test]
-fn status_that_changed_before_the_delivery_follows_it() {
+fn early_status_change_is_sent_after_delivery() {
     let acknowledged = "Acknowledged { by: \"ada\", note: \"mine\" } Some(\"C1\") x1 in C1";
     check(
         "0s admit web-1 1 1 a\n1s acknowledge a\n2s claim 1\n3s sent 1/1 C1",
@@ -141,16 +136,16 @@ fn status_that_changed_before_the_delivery_follows_it() {
         "0s admit web-1 1 1 a\n1s claim 1\n2s acknowledge a\n3s sent 1/1 C1",
         &format!("2 {acknowledged}"),
     );
-    // An alert with a higher priority triggers a notification, and opens the incident again.
+    // A higher-priority alert triggers a notification and reopens the incident.
     check(
         "0s admit web-1 1 1 a\n1s claim 1\n2s acknowledge a\n3s sent 1/1 C1\n4s admit web-1 1 2 a^\n5s claim 2\n6s sent 2/1 C1",
         "3 Alert None x1\n4 Open Some(\"C1\") x2",
     );
 }
 
-/// Runs a script with commands separated by `;`, and delivers what is due for `chat` after each.
-/// Returns these notifications as `TIME EVENT KEY`. The keys, by which a receiver connects the
-/// notifications of one incident, are written X, Y and Z in the order of their first use.
+/// Runs `;`-separated commands and delivers `chat`'s due notifications after each. Returns the
+/// notifications as `TIME EVENT KEY`. Message keys, which identify incidents at the receiver, are
+/// shown as X, Y and Z in order of first use.
 #[track_caller]
 fn group_events(script: &str) -> String {
     let mut state = State::default();
@@ -197,10 +192,11 @@ fn group_events(script: &str) -> String {
                 &mut String::new(),
             );
 
-            // The state must remember all incidents of the delivered message, to update it later.
-            let known = state.incidents_in_message("chat", message);
+            // The state must track all of the message's incidents so that it can update the message
+            // later.
+            let tracked = state.incidents_in_message("chat", message);
             assert_eq!(
-                Vec::from_iter(known.iter().map(|it| it.id)),
+                Vec::from_iter(tracked.iter().map(|seen| seen.id)),
                 group.incidents
             );
         }
@@ -211,14 +207,12 @@ fn group_events(script: &str) -> String {
 }
 
 #[test]
-fn incident_of_a_group_ends_with_its_last_finding_and_hides_no_later_one() {
-    // Every script begins with a notification about `a` and `b` at 10s, which opens incident X at
-    // the receiver. The expectation lists the later notifications as `TIME EVENT INCIDENT`.
-    // `direct RULE@RECEIVER...` admits alerts, and `tick` only advances the time. The group of
-    // `chat` is sent at most once a minute, and its `repeat_interval` is ten minutes.
+fn group_resolves_with_its_last_finding_without_masking_later_ones() {
+    // Every script starts with a notification for `a` and `b` at 10s, which opens incident X at the
+    // receiver. The expectations list the notifications that follow.
     let first = "0s direct a@chat b@chat; 10s tick";
     for (script, expected) in [
-        // A message has the least advanced status of its incidents.
+        // A message shows the most urgent status among its incidents.
         ("11s resolve a benign", ""),
         (
             "11s resolve a benign; 12s resolve b true_positive",
@@ -238,17 +232,17 @@ fn incident_of_a_group_ends_with_its_last_finding_and_hides_no_later_one() {
             "700s direct a@chat b@chat; 710s tick; 711s resolve a benign; 712s resolve b benign",
             "; 710s Alert X; 712s Resolved X",
         ),
-        // An old attack that returns is not hidden by the open incident of a finding that repeats.
+        // A resolved attack that recurs isn't masked by a repeating finding's open incident.
         (
             "11s resolve a true_positive; 20s direct c@chat d@chat; 70s tick; 700s direct a@chat c@chat d@chat; 760s tick",
             "; 70s Alert Y; 760s Alert Z",
         ),
-        // Decisions that were made while the group waited follow its notification.
+        // Decisions made while the group was waiting are sent after its notification.
         (
             "20s direct c@chat d@chat; 21s resolve c benign; 22s resolve d benign; 70s tick",
             "; 70s Alert Y; 70s Resolved Y",
         ),
-        // If the same attacks return, they are new incidents, also for the receiver.
+        // Resolved attacks that recur open a new incident at the receiver too.
         (
             "11s resolve a true_positive; 12s resolve b true_positive; 13s direct a@chat b@chat; 70s tick; 71s resolve a benign; 72s resolve b benign",
             "; 12s Resolved X; 70s Alert Y; 72s Resolved Y",

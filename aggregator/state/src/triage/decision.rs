@@ -1,4 +1,4 @@
-//! What people decide about incidents, and the log in which each incident records it.
+//! Triage decisions and the per-incident log that records them.
 
 use serde::{Deserialize, Serialize};
 use tiercel_alert::Text;
@@ -7,8 +7,7 @@ use tiercel_proto::response::Record;
 
 use crate::{Sender, UnixMillis};
 
-/// The status of an incident. The order is from the one that needs the most attention to the one
-/// that needs none.
+/// An incident's status, ordered from most to least urgent.
 #[derive(
     Debug,
     Clone,
@@ -25,11 +24,11 @@ use crate::{Sender, UnixMillis};
 #[strum(serialize_all = "snake_case")]
 pub enum IncidentStatus {
     Open,
-    /// Somebody is working on the incident, so its known findings notify nobody.
+    /// Someone is working on the incident, so its known findings don't trigger notifications.
     Acknowledged,
-    /// The incident had to leave the state without a decision, because its sender needed the room.
+    /// The incident was closed without a decision to free up its sender's quota.
     Expired,
-    /// A person has closed the incident, or its component is healthy again.
+    /// A user closed the incident, or its component recovered.
     Resolved,
 }
 
@@ -52,15 +51,15 @@ impl IncidentStatus {
     }
 }
 
-/// The verdict of an analyst on a resolved incident.
+/// An analyst's verdict on a resolved incident.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, strum::IntoStaticStr)]
 #[strum(serialize_all = "snake_case")]
 pub enum Classification {
     /// An attack.
     TruePositive,
-    /// The rule is right, but the activity is permitted.
+    /// The detection is correct, but the activity is authorized.
     Benign,
-    /// The rule is wrong.
+    /// The detection is incorrect.
     FalsePositive,
 }
 
@@ -73,44 +72,44 @@ impl Classification {
     }
 }
 
-/// What a person does with an incident.
+/// A user's triage action on an incident.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Decision {
-    /// The author takes responsibility, and becomes the assignee. A closed incident is left as it
-    /// is. An incident with findings that the author has not seen is open again at once.
+    /// The author takes ownership and becomes the assignee. This has no effect on a closed
+    /// incident. An incident with findings that the author hasn't seen reopens immediately.
     Acknowledge,
-    /// Closes the incident, or changes the verdict on a closed one. The next alert of the origin
-    /// begins a new incident. The whole action is rejected if one of its incidents has findings that
-    /// the author has not seen.
+    /// Closes the incident, or reclassifies a closed one. The origin's next alert opens a new
+    /// incident. The whole action is rejected if any of its incidents has findings that the author
+    /// hasn't seen.
     Resolve(Classification),
-    /// Takes back the acknowledgement or the resolution.
+    /// Undoes the acknowledgment or resolution.
     Reopen,
-    /// Sets or removes the assignee, and leaves the status as it is.
+    /// Sets or clears the assignee without changing the status.
     Assign(Option<Text>),
-    /// Only adds the note of the action to the log.
+    /// Adds the action's note to the log without changing anything else.
     Comment,
 }
 
-/// An incident as the author of a decision has seen it.
+/// An incident as seen by the author of a decision.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SeenIncident {
     pub id: AlertId,
-    /// The [revision](crate::Incident::revision) that the author has seen. With `None`, the author
-    /// decides about whatever the incident contains by now.
+    /// The [revision](crate::Incident::revision) that the author saw. If `None`, the decision
+    /// applies to the current revision.
     pub revision: Option<u64>,
 }
 
-/// An entry in the log of an incident.
+/// An entry in an incident's log.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LogEntry {
     pub at: UnixMillis,
     pub event: IncidentEvent,
 }
 
-/// What has happened to an incident, apart from its alerts.
+/// An event in an incident's lifecycle, other than an alert.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum IncidentEvent {
-    /// The first notification about the incident has reached this receiver.
+    /// The first notification about the incident was delivered to this receiver.
     Notified {
         receiver: Text,
     },
@@ -119,16 +118,16 @@ pub enum IncidentEvent {
         decision: Decision,
         note: Text,
     },
-    /// The acknowledged incident is open again, because of findings that its assignee has not seen.
-    /// `rule` is the rule of the new finding. It is `None` if the findings arrived before the
-    /// acknowledgement, but after the revision that the assignee had seen.
+    /// An acknowledged incident was reopened by findings that its assignee hasn't seen. `rule` is
+    /// the new finding's rule. It is `None` if the findings arrived before the acknowledgment but
+    /// after the revision that the assignee saw.
     Reopened {
         rule: Option<Text>,
     },
-    /// The component is healthy again, which has resolved the incident.
+    /// The component recovered, which resolved the incident.
     Recovered,
     Expired,
-    /// A node has decided about a response. The whole record is only what the node's agent reports.
+    /// A node handled a response action. The record is self-reported by the node's agent.
     Responded {
         agent: Sender,
         record: Box<Record>,

@@ -1,78 +1,80 @@
-//! A finding: the alerts of one incident that have the same fingerprint. It has counts and times
-//! but no status, and it decides which of its alerts are duplicates.
+//! A finding is the set of alerts in one incident that share a fingerprint. It tracks counts and
+//! timestamps and deduplicates its alerts, but has no status of its own.
 
 use serde::{Deserialize, Serialize};
 use tiercel_alert::{Priority, Text};
 use tiercel_proto::AlertId;
 
-use crate::keys::hash_texts;
+use crate::keys::hash_strings;
 use crate::{Sender, StoredAlert, UnixMillis};
 
-/// The bytes of memory that a finding counts against the share of its sender. They include the
-/// finding's entry in the table, and two notification log entries.
+/// The memory charged to a sender's quota for each finding. This includes the table entry and two
+/// notification log entries.
 pub(crate) const FINDING_BYTES: usize = 336;
 
-/// Identifies a finding together with one of the places in which it has occurred.
+/// Identifies a finding together with one location where it occurred.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(transparent)]
 pub(crate) struct Occurrence(u128);
 
 impl Occurrence {
-    /// Returns the occurrence that an alert reports. The agent is part of the place, because an
-    /// agent can claim any pod.
-    pub(crate) fn of(alert: &StoredAlert) -> Self {
+    /// Returns the occurrence that an alert reports. The location includes the agent, because an
+    /// agent can spoof any pod name.
+    pub(crate) fn from_alert(alert: &StoredAlert) -> Self {
         let agent = if alert.sender.is_agent() {
             &*alert.sender.name
         } else {
             ""
         };
-        let place = [agent, &alert.hostname, &alert.pod];
-        Self(hash_texts(alert.fingerprint.0, place))
+        let location = [agent, &alert.hostname, &alert.pod];
+        Self(hash_strings(alert.fingerprint.0, location))
     }
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Finding {
-    /// The sender of the first alert, whose share the finding counts against.
+    /// The first alert's sender, whose quota the finding counts against.
     pub(crate) sender: Sender,
     /// Whether a second sender has reported the finding too.
     pub(crate) has_second_sender: bool,
-    /// Where the first alert occurred. The incident has the further occurrences.
+    /// Where the first alert occurred. Additional occurrences are stored in the incident.
     pub(crate) first_occurrence: Occurrence,
     /// The most severe priority.
     pub(crate) priority: Priority,
     /// When the latest alert was received.
     pub(crate) last_at: UnixMillis,
     pub(crate) alerts: u64,
-    /// The latest alert that was no duplicate.
-    pub(crate) reported: Option<Reported>,
+    /// The latest alert that wasn't a duplicate.
+    pub(crate) reported: Option<ReportedAlert>,
     /// One entry for each receiver that was notified about the finding, or will be.
     pub(crate) notification_log: Vec<NotificationLogEntry>,
 }
 
-/// The latest alert of a finding that was no duplicate. Later duplicates refer to this alert.
+/// A finding's latest non-duplicate alert, which later duplicates refer to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Reported {
+pub(crate) struct ReportedAlert {
     pub(crate) alert: AlertId,
-    /// The number of the alert among those of its finding, from 1.
+    /// The alert's 1-based position within its finding.
     pub(crate) number: u64,
     pub(crate) at: UnixMillis,
 }
 
-/// Says that a receiver knows a finding, so that further alerts are duplicates for that receiver.
+/// Records that a receiver was notified about a finding, which makes later alerts duplicates for
+/// that receiver.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct NotificationLogEntry {
     pub(crate) receiver: Text,
-    /// The priority that the receiver knows. A more severe alert is no duplicate.
+    /// The priority that was reported. A more severe alert isn't a duplicate.
     pub(crate) priority: Priority,
-    /// When the receiver is to be notified again.
+    /// When the receiver can be notified again.
     pub(crate) until: UnixMillis,
-    /// The number of the alert that the receiver knows, as in [`Reported`].
+    /// The reported alert's position, as in [`ReportedAlert`].
     pub(crate) number: u64,
-    /// Set if a notification only counts the alert instead of listing it. When a silence cancels
-    /// counted findings, the state cannot tell whose entries to remove, so it only increases its
-    /// counter `cancellations`. This field has the value of that counter when the entry was set, and
-    /// the entry is valid only while the counter still has this value.
+    /// The value of the state's `cancellations` counter when the entry was written. Set only if the
+    /// notification counts the alert instead of listing it.
+    ///
+    /// When a silence cancels counted findings, the state can't identify their log entries. It
+    /// increments the counter instead, which invalidates all entries with an older value.
     pub(crate) cancellations: Option<u32>,
 }
 
@@ -82,7 +84,7 @@ impl Finding {
         Self {
             sender,
             has_second_sender: false,
-            first_occurrence: Occurrence::of(alert),
+            first_occurrence: Occurrence::from_alert(alert),
             priority: alert.priority,
             last_at: now,
             alerts: 1,
@@ -91,7 +93,7 @@ impl Finding {
         }
     }
 
-    /// Returns the number of alerts since the last one that was no duplicate, including that one.
+    /// Returns the number of alerts since the last non-duplicate, inclusive.
     pub(crate) fn seen(&self) -> u64 {
         self.reported
             .map_or(1, |reported| 1 + self.alerts - reported.number)
@@ -118,9 +120,11 @@ impl Finding {
 }
 
 impl NotificationLogEntry {
-    /// Returns whether an alert of this priority is a duplicate for the receiver now.
+    /// Returns whether an alert with this priority is currently a duplicate for the receiver.
     pub(crate) fn covers(&self, priority: Priority, now: UnixMillis, cancellations: u32) -> bool {
-        let was_cancelled = self.cancellations.is_some_and(|then| then != cancellations);
-        now < self.until && !priority.is_above(self.priority) && !was_cancelled
+        let was_canceled = self
+            .cancellations
+            .is_some_and(|logged| logged != cancellations);
+        now < self.until && !priority.is_above(self.priority) && !was_canceled
     }
 }

@@ -1,5 +1,5 @@
-//! An incident: the alerts of one origin, until a person resolves it or the origin has been quiet
-//! for a while. It is the only thing that has a status, an assignee, a verdict and a log.
+//! An incident collects an origin's alerts until a user resolves it or the origin goes quiet. Only
+//! incidents have a status, an assignee, a classification and a log.
 
 use serde::{Deserialize, Serialize};
 use tiercel_alert::{Fingerprint, IncidentGroupKey, Origin, OriginKind, Priority, Tactics, Text};
@@ -8,7 +8,7 @@ use tiercel_proto::response::Record;
 
 use super::finding::{FINDING_BYTES, Finding, Occurrence};
 use crate::collections::persistent_map::PersistentMap;
-use crate::collections::shares::Shares;
+use crate::collections::quotas::Quotas;
 use crate::{
     Classification, Decision, IncidentEvent, IncidentStatus, LogEntry, SeenIncident, Sender,
     StoredAlert, UnixMillis,
@@ -18,47 +18,47 @@ const HOUR_MS: u64 = 3_600_000;
 
 /// An incident ends this long after its last alert.
 const QUIET_MS: u64 = HOUR_MS;
-/// An incident ends at the latest this long after its first alert, so that a decision about an
-/// origin that is never quiet does not last for ever.
-const LENGTH_MS_MAX: u64 = 24 * HOUR_MS;
+/// Maximum incident duration. Without it, a decision about an origin that never goes quiet would
+/// apply forever.
+const DURATION_MS_MAX: u64 = 24 * HOUR_MS;
 
-/// Limit for the number of different rules in an incident. It is more than the rules of Falco and
-/// of Tiercel together. An alert of a further rule begins a new incident.
+/// Maximum number of distinct rules per incident, which is more than Falco's and Tiercel's rules
+/// combined. Past this limit, an alert from another rule opens a new incident.
 pub(crate) const RULES_MAX: usize = 256;
-/// Limit for the findings of one rule in an incident: more than the default rate limit lets through
-/// for one resource in a day.
+/// Maximum number of findings per rule in an incident. This is more than the default rate limit
+/// allows for one resource in a day.
 pub(crate) const FINDINGS_PER_RULE_MAX: u64 = 25_000;
-/// Limits for the places and for the senders that an incident lists.
-const PLACES_MAX: usize = 16;
+/// Maximum number of locations that an incident lists.
+const LOCATIONS_MAX: usize = 16;
 const CONTRIBUTORS_MAX: usize = 32;
 
-/// Limit for the entries of the log. Beyond it, the oldest entry that is no comment and no response is
-/// removed.
+/// Maximum number of log entries. Past this limit, the oldest entry that isn't a comment or a
+/// response is evicted.
 const LOG_ENTRIES_MAX: usize = 400;
-/// Limit for the comments in the log. Further comments are rejected.
+/// Maximum number of comments in the log. Additional comments are rejected.
 const COMMENTS_MAX: usize = LOG_ENTRIES_MAX / 2;
-/// Limits for the records of responses in the log: in total, and from one agent. A record of a
-/// response that has changed nothing on its node is logged only below half of each limit. Records
-/// beyond the limits are only in the history.
+/// Maximum number of response records in the log, in total and per agent. Responses that had no
+/// effect are logged only up to half of each limit. Records over the limits appear only in the
+/// history.
 const RESPONSES_MAX: usize = 150;
-const RESPONSES_OF_AGENT_MAX: usize = 50;
+const RESPONSES_PER_AGENT_MAX: usize = 50;
 
-/// The bytes of memory that count against the share of a sender, in addition to the length of
-/// texts: for the incident itself, and for each of its parts. A part is a rule, a place, an
-/// occurrence of a finding after its first, or a contributor after the first.
+/// Fixed overhead charged to a sender's quota, on top of string lengths, for an incident and for
+/// each of its parts. A part is a rule, a location, or an occurrence or contributor other than the
+/// first.
 const INCIDENT_BYTES: usize = 800;
 const PART_BYTES: usize = 160;
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Incident {
-    /// Normally the ID of its first alert.
+    /// Usually the ID of the incident's first alert.
     pub id: AlertId,
     pub origin: Origin,
-    /// The incident group that shows the incident. It is taken from the first alert that [needs a
-    /// decision](Self::needs_decision). Otherwise an attack that follows a routine notice would
-    /// appear in the incident group of that notice.
+    /// The group that the incident is shown in. It comes from the first alert that [needs a
+    /// decision](Self::needs_decision), so that an attack isn't filed under a routine notice that
+    /// preceded it.
     pub incident_group: IncidentGroupKey,
-    /// The sender of the first alert, whose share the incident counts against.
+    /// The first alert's sender, whose quota the incident counts against.
     pub sender: Sender,
     /// The most severe priority.
     pub priority: Priority,
@@ -67,37 +67,37 @@ pub struct Incident {
     pub first_at: UnixMillis,
     /// When the latest alert was received.
     pub last_at: UnixMillis,
-    /// From this time on, an alert of the origin begins a new incident.
+    /// When the incident stops collecting alerts. Later alerts from the origin open a new incident.
     pub ends_at: UnixMillis,
-    /// The number of alerts, without silenced ones.
+    /// Number of alerts, excluding silenced ones.
     pub alerts: u64,
-    /// The rules in the order of their first alerts.
+    /// The rules that fired, in order of first appearance.
     pub rules: Vec<IncidentRule>,
-    /// The first 16 places with an alert.
-    pub places: Vec<Place>,
-    /// The first 32 senders with an alert. The incident of a workload can have several.
+    /// The first 16 locations with an alert.
+    pub locations: Vec<IncidentLocation>,
+    /// The first 32 senders with an alert. A workload incident can have several.
     pub contributors: Vec<Contributor>,
-    /// Grows with each finding that is new, more severe than before, or in a new place, if it is at
-    /// least a notice. A decision names the revision that its author has seen.
+    /// Incremented whenever a finding of at least notice priority is added, escalates or reaches a
+    /// new location. Each decision carries the revision that its author saw.
     pub revision: u64,
 
     pub status: IncidentStatus,
     pub assignee: Option<Text>,
-    /// The verdict, if a person has resolved the incident.
+    /// The verdict, if a user resolved the incident.
     pub classification: Option<Classification>,
-    /// The oldest entry comes first.
+    /// The incident's log, oldest entry first.
     pub log: Vec<LogEntry>,
 
-    /// The findings are dropped after the end of the incident. The history keeps their alerts.
+    /// Dropped after the incident ends. The alerts remain in the history.
     findings: PersistentMap<Fingerprint, Finding>,
-    /// The occurrences of the findings beyond their first ones, each with its sender.
-    further_occurrences: PersistentMap<Occurrence, Sender>,
-    /// Whether a finding with at least the priority warning was muted, inhibited, or only counted
-    /// in a notification. A person who has read all notifications may then not know that finding.
-    pub(crate) has_untold_findings: bool,
+    /// Each finding's occurrences other than its first, with their senders.
+    extra_occurrences: PersistentMap<Occurrence, Sender>,
+    /// Whether a finding of at least warning priority was muted, inhibited or only counted in a
+    /// notification. If so, even someone who read every notification may have missed it.
+    pub(crate) has_unreported_findings: bool,
 }
 
-/// The alerts of one rule in an incident.
+/// A summary of one rule's alerts in an incident.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct IncidentRule {
     pub name: Text,
@@ -112,7 +112,7 @@ pub struct IncidentRule {
 
 /// A host, or a pod on a host, that an incident has reached.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Place {
+pub struct IncidentLocation {
     pub hostname: Text,
     /// Empty outside of Kubernetes.
     pub pod: Text,
@@ -123,32 +123,32 @@ pub struct Place {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Contributor {
     pub sender: Sender,
-    /// The most severe priority among the alerts of this sender.
+    /// The most severe priority among this sender's alerts.
     pub priority: Priority,
 }
 
-/// What an alert has added to its incident.
+/// The new information, if any, that an alert adds to its incident.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Novelty {
-    /// The alert is the first of its finding, or more severe than the earlier ones.
+    /// The alert starts a finding or raises its priority.
     NewFinding,
-    /// The alert is the first of its finding from a second sender. The replicas of a workload share
-    /// their findings, but any agent can claim any pod. So a compromised agent could forge the
-    /// first alert, to make the real one on another node a duplicate.
+    /// The finding's first alert from a second sender. Workload replicas share findings, but any
+    /// agent can spoof any pod name, so a compromised agent could forge the first alert to turn a
+    /// real one on another node into a duplicate.
     SecondSender,
     /// A known finding has reached another pod or host.
-    NewPlace,
-    Repetition,
+    NewLocation,
+    Repeat,
 }
 
 impl Incident {
-    /// Returns whether the incident belongs in the queue: it has a warning or a more severe alert.
+    /// Returns whether the incident belongs in the queue, which requires at least warning priority.
     pub fn needs_decision(&self) -> bool {
         self.priority.is_at_least(Priority::Warning)
     }
 
-    /// Returns whether the incident is kept after its end, and appears in lists: it needs a
-    /// decision, or a person has dealt with it nevertheless.
+    /// Returns whether the incident appears in lists and is kept after it ends. This is true if it
+    /// needs a decision or a user has triaged it anyway.
     pub fn is_listed(&self) -> bool {
         self.needs_decision()
             || self
@@ -157,17 +157,19 @@ impl Incident {
                 .any(|entry| matches!(entry.event, IncidentEvent::Decided { .. }))
     }
 
-    /// Returns whether a sender is among the first ones that have added an alert.
-    pub(crate) fn lists(&self, sender: &Sender) -> bool {
-        self.contributors.iter().any(|it| it.sender == *sender)
+    /// Returns whether the sender is in [`Self::contributors`].
+    pub(crate) fn has_contributor(&self, sender: &Sender) -> bool {
+        self.contributors
+            .iter()
+            .any(|contributor| contributor.sender == *sender)
     }
 
     /// Returns the number of findings.
-    pub fn findings_len(&self) -> u64 {
+    pub fn finding_count(&self) -> u64 {
         self.rules.iter().map(|rule| rule.findings).sum()
     }
 
-    /// Returns the incident at its current revision, for a decision about it.
+    /// Returns the incident's ID and current revision, for use in a decision.
     pub fn as_seen(&self) -> SeenIncident {
         SeenIncident {
             id: self.id,
@@ -175,7 +177,8 @@ impl Incident {
         }
     }
 
-    /// Returns the entry of the log that has set the status, unless the incident was always open.
+    /// Returns the log entry that set the current status, or `None` if the incident has always been
+    /// open.
     pub fn last_status_change(&self) -> Option<&LogEntry> {
         self.log.iter().rev().find(|entry| match &entry.event {
             IncidentEvent::Decided { decision, .. } => {
@@ -188,12 +191,12 @@ impl Incident {
         })
     }
 
-    /// Creates an incident for its first alert, which [`Self::add`] must add next.
+    /// Creates an empty incident. The caller must then pass `alert` to [`Self::add`].
     pub(super) fn new(
         id: AlertId,
         alert: &StoredAlert,
         sender: &Sender,
-        shares: &mut Shares,
+        quotas: &mut Quotas,
         now: UnixMillis,
     ) -> Self {
         let incident = Self {
@@ -208,7 +211,7 @@ impl Incident {
             ends_at: now,
             alerts: 0,
             rules: Vec::with_capacity(1),
-            places: Vec::with_capacity(1),
+            locations: Vec::with_capacity(1),
             contributors: vec![Contributor {
                 sender: sender.clone(),
                 priority: alert.priority,
@@ -219,47 +222,47 @@ impl Incident {
             classification: None,
             log: Vec::new(),
             findings: PersistentMap::default(),
-            further_occurrences: PersistentMap::default(),
-            has_untold_findings: false,
+            extra_occurrences: PersistentMap::default(),
+            has_unreported_findings: false,
         };
-        shares.charge(sender, incident.own_bytes());
+        quotas.charge(sender, incident.base_bytes());
         incident
     }
 
-    /// Returns whether the incident has this rule, or can list one more.
+    /// Returns whether the incident already lists this rule or has room to add it.
     pub(super) fn has_room_for_rule(&self, rule: &Text) -> bool {
         self.rules.len() < RULES_MAX || self.rule(rule).is_some()
     }
 
-    /// Returns whether the incident has the finding of the alert in the same place already, so that
-    /// the alert takes no memory.
-    pub(super) fn is_repeated_by(&self, alert: &StoredAlert) -> bool {
+    /// Returns whether the alert's finding has already occurred in the same location, in which case
+    /// adding the alert uses no memory.
+    pub(super) fn has_occurrence(&self, alert: &StoredAlert) -> bool {
         self.finding(alert.fingerprint).is_some_and(|finding| {
-            let occurrence = Occurrence::of(alert);
+            let occurrence = Occurrence::from_alert(alert);
             finding.first_occurrence == occurrence
-                || self.further_occurrences.get(occurrence).is_some()
+                || self.extra_occurrences.get(occurrence).is_some()
         })
     }
 
-    /// Returns whether the sender has reached the limit for the findings of this rule. The limit
-    /// applies only while the incident has no other sender, so that nobody can use it up for others.
+    /// Returns whether the sender has reached the finding limit for this rule. The limit applies
+    /// only to single-sender incidents, so one sender can't exhaust it for others.
     pub(super) fn is_flooded_by(&self, sender: &Sender, rule: &Text) -> bool {
-        let is_alone = !self.has_several_senders() && self.sender == *sender;
-        is_alone
+        let is_only_sender = !self.has_several_senders() && self.sender == *sender;
+        is_only_sender
             && self
                 .rule(rule)
                 .is_some_and(|rule| rule.findings >= FINDINGS_PER_RULE_MAX)
     }
 
-    /// Adds an alert, and charges `sender` for the memory that it takes. An acknowledged incident
-    /// is opened again if the alert is at least a notice and no mere repetition of a known finding.
-    /// `window_ms` is the deduplication window.
+    /// Adds an alert and charges `sender` for its memory. Reopens an acknowledged incident if the
+    /// alert is at least a notice and doesn't just repeat a known finding. `window_ms` is the
+    /// deduplication window.
     pub(super) fn add(
         &mut self,
         id: AlertId,
         alert: &StoredAlert,
         sender: &Sender,
-        shares: &mut Shares,
+        quotas: &mut Quotas,
         now: UnixMillis,
         window_ms: u64,
     ) -> Novelty {
@@ -269,79 +272,79 @@ impl Incident {
         self.priority = self.priority.most_severe(alert.priority);
         self.tactics = self.tactics.union(alert.tactics);
         self.alerts += 1;
-        self.prolong(now, window_ms);
+        self.extend_lifetime(now, window_ms);
 
-        self.list_contributor(sender, alert.priority, shares);
-        self.list_place(alert, sender, shares);
-        let novelty = self.add_to_finding(id, alert, sender, shares, now);
-        if novelty != Novelty::Repetition && alert.priority.is_at_least(Priority::Notice) {
+        self.add_contributor(sender, alert.priority, quotas);
+        self.add_location(alert, sender, quotas);
+        let novelty = self.add_to_finding(id, alert, sender, quotas, now);
+        if novelty != Novelty::Repeat && alert.priority.is_at_least(Priority::Notice) {
             self.revision += 1;
             if self.status == IncidentStatus::Acknowledged {
-                self.reopen_for_news(Some(alert.rule.clone()), now);
+                self.reopen_for_new_findings(Some(alert.rule.clone()), now);
             }
         }
         novelty
     }
 
-    fn prolong(&mut self, now: UnixMillis, window_ms: u64) {
+    fn extend_lifetime(&mut self, now: UnixMillis, window_ms: u64) {
         self.last_at = now;
 
-        // The outage of a component lasts until the component has recovered, without further alerts.
+        // A component outage lasts until the component recovers, even if no more alerts arrive.
         if self.origin.kind == OriginKind::Component && self.needs_decision() {
             self.ends_at = UnixMillis(u64::MAX);
             return;
         }
 
-        // An incident lasts at least one deduplication window. Its findings end with it, so after
-        // an earlier end a duplicate would be notified as a new finding.
+        // An incident must last at least one deduplication window. Its findings end with it, so
+        // ending sooner would report a duplicate as a new finding.
         let quiet_at = now.plus_ms(QUIET_MS.max(window_ms));
-        let latest = self.first_at.plus_ms(LENGTH_MS_MAX.max(window_ms));
+        let latest = self.first_at.plus_ms(DURATION_MS_MAX.max(window_ms));
         self.ends_at = quiet_at.min(latest);
     }
 
-    fn list_contributor(&mut self, sender: &Sender, priority: Priority, shares: &mut Shares) {
+    fn add_contributor(&mut self, sender: &Sender, priority: Priority, quotas: &mut Quotas) {
         let mut contributors = self.contributors.iter_mut();
-        if let Some(known) = contributors.find(|known| known.sender == *sender) {
-            known.priority = known.priority.most_severe(priority);
+        if let Some(contributor) = contributors.find(|known| known.sender == *sender) {
+            contributor.priority = contributor.priority.most_severe(priority);
         } else if self.contributors.len() < CONTRIBUTORS_MAX {
-            shares.charge(sender, PART_BYTES);
+            quotas.charge(sender, PART_BYTES);
             let sender = sender.clone();
             self.contributors.push(Contributor { sender, priority });
         }
     }
 
-    pub(crate) fn lists_place_of(&self, alert: &StoredAlert) -> bool {
-        let mut places = self.places.iter();
-        places.any(|place| place.hostname == alert.hostname && place.pod == alert.pod)
+    pub(crate) fn has_location(&self, alert: &StoredAlert) -> bool {
+        let mut locations = self.locations.iter();
+        locations.any(|location| location.hostname == alert.hostname && location.pod == alert.pod)
     }
 
-    fn list_place(&mut self, alert: &StoredAlert, sender: &Sender, shares: &mut Shares) {
-        if self.lists_place_of(alert) || self.places.len() >= PLACES_MAX {
+    fn add_location(&mut self, alert: &StoredAlert, sender: &Sender, quotas: &mut Quotas) {
+        if self.has_location(alert) || self.locations.len() >= LOCATIONS_MAX {
             return;
         }
 
-        let place = Place {
+        let location = IncidentLocation {
             hostname: alert.hostname.clone(),
             pod: alert.pod.clone(),
             sender: sender.clone(),
         };
-        shares.charge(sender, place.bytes());
-        self.places.push(place);
+        quotas.charge(sender, location.bytes());
+        self.locations.push(location);
     }
 
-    /// Counts the alert in its finding and its rule, and creates them if they are new.
+    /// Counts the alert toward its finding and its rule, creating them if necessary.
     fn add_to_finding(
         &mut self,
         id: AlertId,
         alert: &StoredAlert,
         sender: &Sender,
-        shares: &mut Shares,
+        quotas: &mut Quotas,
         now: UnixMillis,
     ) -> Novelty {
-        let known_rule = self.rules.iter().position(|rule| rule.name == alert.rule);
-        let rule_index = known_rule.unwrap_or_else(|| {
+        let existing_index = self.rules.iter().position(|rule| rule.name == alert.rule);
+        let rule_index = existing_index.unwrap_or_else(|| {
             let rule = IncidentRule::new(id, alert, sender);
-            shares.charge(sender, rule.bytes());
+            quotas.charge(sender, rule.bytes());
             self.rules.push(rule);
             self.rules.len() - 1
         });
@@ -350,7 +353,7 @@ impl Incident {
         rule.priority = rule.priority.most_severe(alert.priority);
 
         let Some(finding) = self.findings.get_mut(alert.fingerprint) else {
-            // All findings of the first sender share one copy of its name.
+            // The first sender's findings all share one copy of its name.
             let owner = if *sender == self.sender {
                 &self.sender
             } else {
@@ -358,20 +361,20 @@ impl Incident {
             };
             let finding = Finding::new(owner.clone(), alert, now);
 
-            shares.charge(sender, FINDING_BYTES);
+            quotas.charge(sender, FINDING_BYTES);
             rule.findings += 1;
             self.findings.insert(alert.fingerprint, finding);
             return Novelty::NewFinding;
         };
 
-        // The alerts of an overflow incident must take no further memory.
-        let occurrence = Occurrence::of(alert);
-        let is_new_place = finding.first_occurrence != occurrence
+        // Alerts in an overflow incident must not use additional memory.
+        let occurrence = Occurrence::from_alert(alert);
+        let is_new_location = finding.first_occurrence != occurrence
             && self.origin.kind != OriginKind::Overflow
-            && self.further_occurrences.get(occurrence).is_none();
-        if is_new_place {
-            shares.charge(sender, PART_BYTES);
-            self.further_occurrences.insert(occurrence, sender.clone());
+            && self.extra_occurrences.get(occurrence).is_none();
+        if is_new_location {
+            quotas.charge(sender, PART_BYTES);
+            self.extra_occurrences.insert(occurrence, sender.clone());
         }
 
         finding.alerts += 1;
@@ -382,10 +385,10 @@ impl Incident {
         } else if sender.is_agent() && *sender != finding.sender && !finding.has_second_sender {
             finding.has_second_sender = true;
             Novelty::SecondSender
-        } else if is_new_place {
-            Novelty::NewPlace
+        } else if is_new_location {
+            Novelty::NewLocation
         } else {
-            Novelty::Repetition
+            Novelty::Repeat
         }
     }
 
@@ -409,8 +412,8 @@ impl Incident {
         self.contributors.len() > 1
     }
 
-    /// Returns whether the incident has findings that are not part of this revision.
-    pub(crate) fn has_news_since(&self, revision: Option<u64>) -> bool {
+    /// Returns whether the incident has findings that are newer than `revision`.
+    pub(crate) fn has_findings_since(&self, revision: Option<u64>) -> bool {
         revision.is_some_and(|seen| seen < self.revision)
     }
 
@@ -429,7 +432,7 @@ impl Incident {
         }
     }
 
-    /// Applies the decision of a person who has seen this revision, and logs it.
+    /// Applies and logs a decision by a user who saw `revision`.
     pub(crate) fn decide(
         &mut self,
         decision: &Decision,
@@ -464,18 +467,18 @@ impl Incident {
         };
         self.log(event, now);
 
-        if *decision == Decision::Acknowledge && self.has_news_since(revision) {
-            self.reopen_for_news(None, now);
+        if *decision == Decision::Acknowledge && self.has_findings_since(revision) {
+            self.reopen_for_new_findings(None, now);
         }
     }
 
-    /// Opens an acknowledged incident again. It keeps its assignee.
-    fn reopen_for_news(&mut self, rule: Option<Text>, now: UnixMillis) {
+    /// Reopens an acknowledged incident, keeping its assignee.
+    fn reopen_for_new_findings(&mut self, rule: Option<Text>, now: UnixMillis) {
         self.status = IncidentStatus::Open;
         self.log(IncidentEvent::Reopened { rule }, now);
     }
 
-    /// Resolves the incident of a component that is healthy again.
+    /// Resolves the incident because its component recovered.
     pub(crate) fn recover(&mut self, now: UnixMillis) {
         self.close(IncidentStatus::Resolved, now);
         self.log(IncidentEvent::Recovered, now);
@@ -491,10 +494,10 @@ impl Incident {
         self.ends_at = self.ends_at.min(now);
     }
 
-    /// Returns whether the log says that a notification has reached the receiver.
+    /// Returns whether the log records a delivery to the receiver.
     pub(crate) fn was_notified(&self, receiver: &Text) -> bool {
         self.log.iter().any(|entry| {
-            matches!(&entry.event, IncidentEvent::Notified { receiver: known } if known == receiver)
+            matches!(&entry.event, IncidentEvent::Notified { receiver: notified } if notified == receiver)
         })
     }
 
@@ -507,37 +510,37 @@ impl Incident {
             && let Some(oldest) = self
                 .log
                 .iter()
-                .position(|entry| !is_comment(entry) && response_of(entry).is_none())
+                .position(|entry| !is_comment(entry) && as_response(entry).is_none())
         {
             self.log.remove(oldest);
         }
         self.log.push(LogEntry { at, event });
     }
 
-    /// Adds the record of a response to the log, and charges the agent's share for its memory. Does
-    /// nothing if the log already has the record, or has reached a limit for such records.
+    /// Logs a response record and charges its memory to the agent's quota. Does nothing if the
+    /// record is already logged or a response limit has been reached.
     pub(super) fn log_response(
         &mut self,
         agent: &Sender,
         record: Record,
-        shares: &mut Shares,
+        quotas: &mut Quotas,
         now: UnixMillis,
     ) {
-        let logged = Vec::from_iter(self.log.iter().filter_map(response_of));
-        let of_agent = Vec::from_iter(logged.iter().filter(|(sender, _)| *sender == agent));
+        let logged = Vec::from_iter(self.log.iter().filter_map(as_response));
+        let from_agent = Vec::from_iter(logged.iter().filter(|(sender, _)| *sender == agent));
 
-        // After a restart, an agent repeats the records that may not have reached its spool.
-        let is_known = of_agent
+        // After a restart, an agent resends any records that may not have reached its spool.
+        let is_duplicate = from_agent
             .iter()
-            .any(|(_, known)| known.id == record.id && known.outcome == record.outcome);
+            .any(|(_, other)| other.id == record.id && other.outcome == record.outcome);
         let divisor = if record.outcome.has_effect() { 1 } else { 2 };
         let has_room = logged.len() < RESPONSES_MAX / divisor
-            && of_agent.len() < RESPONSES_OF_AGENT_MAX / divisor;
-        if is_known || !has_room {
+            && from_agent.len() < RESPONSES_PER_AGENT_MAX / divisor;
+        if is_duplicate || !has_room {
             return;
         }
 
-        shares.charge(agent, response_bytes(&record));
+        quotas.charge(agent, response_bytes(&record));
         let event = IncidentEvent::Responded {
             agent: agent.clone(),
             record: Box::new(record),
@@ -545,46 +548,46 @@ impl Incident {
         self.log(event, now);
     }
 
-    /// Drops the findings, and gives their memory back to their senders.
-    pub(super) fn drop_findings(&mut self, shares: &mut Shares) {
+    /// Drops the findings and releases their memory from the senders' quotas.
+    pub(super) fn drop_findings(&mut self, quotas: &mut Quotas) {
         for (_, finding) in std::mem::take(&mut self.findings).iter() {
-            shares.release(&finding.sender, FINDING_BYTES);
+            quotas.release(&finding.sender, FINDING_BYTES);
         }
-        for (_, sender) in std::mem::take(&mut self.further_occurrences).iter() {
-            shares.release(sender, PART_BYTES);
+        for (_, sender) in std::mem::take(&mut self.extra_occurrences).iter() {
+            quotas.release(sender, PART_BYTES);
         }
     }
 
-    /// Returns what the incident takes of the share of each sender. A sender can occur repeatedly.
+    /// Returns the incident's quota charges. A sender can appear more than once.
     pub(crate) fn charges(&self) -> impl Iterator<Item = (&Sender, usize)> {
         let rules = self.rules.iter().map(|rule| (&rule.sender, rule.bytes()));
-        let places = self
-            .places
+        let locations = self
+            .locations
             .iter()
-            .map(|place| (&place.sender, place.bytes()));
+            .map(|location| (&location.sender, location.bytes()));
         let findings = self
             .findings
             .iter()
             .map(|(_, finding)| (&finding.sender, FINDING_BYTES));
 
-        let of_occurrences = self.further_occurrences.iter().map(|(_, sender)| sender);
-        let of_contributors = self.contributors.iter().skip(1).map(|it| &it.sender);
-        let further_parts = of_occurrences
-            .chain(of_contributors)
+        let occurrence_senders = self.extra_occurrences.iter().map(|(_, sender)| sender);
+        let contributor_senders = self.contributors.iter().skip(1).map(|extra| &extra.sender);
+        let extra_parts = occurrence_senders
+            .chain(contributor_senders)
             .map(|sender| (sender, PART_BYTES));
 
-        let responses = self.log.iter().filter_map(response_of);
+        let responses = self.log.iter().filter_map(as_response);
         let responses = responses.map(|(agent, record)| (agent, response_bytes(record)));
 
-        std::iter::once((&self.sender, self.own_bytes()))
+        std::iter::once((&self.sender, self.base_bytes()))
             .chain(responses)
             .chain(rules)
-            .chain(places)
+            .chain(locations)
             .chain(findings)
-            .chain(further_parts)
+            .chain(extra_parts)
     }
 
-    fn own_bytes(&self) -> usize {
+    fn base_bytes(&self) -> usize {
         let origin = &self.origin;
         INCIDENT_BYTES
             + origin.host.len()
@@ -594,7 +597,7 @@ impl Incident {
     }
 }
 
-fn response_of(entry: &LogEntry) -> Option<(&Sender, &Record)> {
+fn as_response(entry: &LogEntry) -> Option<(&Sender, &Record)> {
     let IncidentEvent::Responded { agent, record } = &entry.event else {
         return None;
     };
@@ -632,7 +635,7 @@ impl IncidentRule {
     }
 }
 
-impl Place {
+impl IncidentLocation {
     fn bytes(&self) -> usize {
         PART_BYTES + self.hostname.len() + self.pod.len()
     }

@@ -1,9 +1,8 @@
-//! The table of incidents: which incident an alert belongs to, and what happens when a sender has
-//! used up its share.
+//! The incident table, which assigns alerts to incidents and enforces per-sender quotas.
 //!
-//! A flood never evicts anything. A sender without room gets one *overflow incident* with one
-//! finding for each rule, which counts all its alerts that would have been new findings. Room is
-//! made only once an hour, by removing the sender's own old incidents.
+//! A flood never evicts anything. A sender that is over quota gets a single *overflow incident*
+//! with one finding per rule, which counts all the alerts that would have been new findings. Space
+//! is reclaimed only once an hour, by removing the sender's own old incidents.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, VecDeque};
@@ -19,49 +18,49 @@ use tiercel_proto::response::Record;
 use super::finding::Finding;
 use super::incident::Novelty;
 use crate::collections::persistent_map::PersistentMap;
-use crate::collections::shares::{ShareLimits, Shares};
-use crate::keys::hash_texts;
+use crate::collections::quotas::{QuotaLimits, Quotas};
+use crate::keys::hash_strings;
 use crate::policy::OTHER_RULES;
 use crate::{DIRECT_SPOOL, Incident, IncidentStatus, Sender, StoredAlert, UnixMillis};
 
 const HOUR_MS: u64 = 3_600_000;
 const DAY_MS: u64 = 24 * HOUR_MS;
 
-/// Limits for incidents and their findings, in bytes. One sender can have about 34,000 incidents or
-/// 150,000 findings, which is enough for a proxy in front of the HTTP input with a thousand hosts
-/// behind it.
-const LIMITS: ShareLimits = ShareLimits {
+/// Memory limits for incidents and their findings, in bytes. One sender can have about 34,000
+/// incidents or 150,000 findings, which is enough for a proxy that forwards alerts from a thousand
+/// hosts to the HTTP input.
+const LIMITS: QuotaLimits = QuotaLimits {
     pool: 256 << 20,
     sender: 48 << 20,
 };
 
 /// A resolved or expired incident is kept this long after it was closed.
-const CLOSED_KEPT_MS: u64 = 90 * DAY_MS;
-/// An incident can be evicted only if it has had no alert and no decision for this long, so that a
-/// flood cannot push out the attack that came just before it.
+const CLOSED_RETENTION_MS: u64 = 90 * DAY_MS;
+/// An incident can be evicted only after this long without alerts or decisions, so that a flood
+/// can't push out the attack that preceded it.
 const PROTECTED_MS: u64 = DAY_MS;
-/// Limit for expired incidents, which do not count against their sender's share of memory. Beyond
-/// the limit, the senders with the most expired incidents lose their least severe ones.
+/// Maximum number of expired incidents, which don't count against quotas. Past this limit, the
+/// senders with the most expired incidents lose their least severe ones.
 const EXPIRED_MAX: usize = 10_000;
 
-/// Limit for the entries in `Incidents::changes`. A client that has missed more changes of
-/// incidents than this must read its lists again.
+/// Maximum length of `Incidents::changes`. A client that falls further behind must reload its
+/// lists.
 const CHANGES_MAX: usize = 4_096;
 
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub(crate) struct Incidents {
     by_id: PersistentMap<AlertId, Arc<Incident>>,
-    /// The latest incident of each origin. An entry stays for up to an hour after the incident's end.
+    /// Each origin's latest incident. Entries linger for up to an hour after the incident ends.
     latest: PersistentMap<OriginKey, AlertId>,
-    shares: Shares,
-    /// The number of incidents that could not take the ID of their first alert.
+    quotas: Quotas,
+    /// Number of incidents that couldn't use their first alert's ID.
     spare_ids: u64,
-    /// The senders that had no room within the last hours, and when they last had none.
+    /// Senders that overflowed recently, with the time of their last overflow.
     overflows: BTreeMap<Sender, UnixMillis>,
     /// When an incident last expired.
     expired_at: Option<UnixMillis>,
-    /// For each of the latest changes, the ID of the changed incident, the oldest change first.
-    /// Changes are numbered, and `last_change` is the number of the newest one.
+    /// The IDs of recently changed incidents, one per change, oldest first. Changes are numbered
+    /// sequentially, and `last_change` is the newest.
     changes: VecDeque<AlertId>,
     last_change: u64,
 }
@@ -73,9 +72,9 @@ pub(crate) struct TriagedAlert<'a> {
     pub(crate) alert: &'a StoredAlert,
     pub(crate) incident: AlertId,
     pub(crate) novelty: Novelty,
-    /// Whether the alert has put the incident into the queue.
+    /// Whether the alert put the incident in the queue.
     pub(crate) is_first_warning: bool,
-    /// Whether the alert has opened an acknowledged incident again.
+    /// Whether the alert reopened an acknowledged incident.
     pub(crate) has_reopened: bool,
 }
 
@@ -87,7 +86,7 @@ impl TriagedAlert<'_> {
 
     /// Returns whether the alert only repeats what its incident already shows.
     pub(crate) fn is_repeat(&self) -> bool {
-        self.novelty == Novelty::Repetition && !self.is_overflow()
+        self.novelty == Novelty::Repeat && !self.is_overflow()
     }
 }
 
@@ -100,19 +99,19 @@ impl Incidents {
         self.by_id.iter().map(|(_, incident)| incident)
     }
 
-    /// Returns the incident to which an alert of this origin would be added now.
-    pub(crate) fn running(&self, origin: OriginKey, now: UnixMillis) -> Option<&Arc<Incident>> {
+    /// Returns the incident that is currently collecting the origin's alerts.
+    pub(crate) fn ongoing(&self, origin: OriginKey, now: UnixMillis) -> Option<&Arc<Incident>> {
         let incident = self.get(*self.latest.get(origin)?)?;
         (now < incident.ends_at).then_some(incident)
     }
 
-    /// Returns the running incident of an origin, or the one that has just ended.
-    pub(crate) fn latest_of(&self, origin: OriginKey) -> Option<AlertId> {
+    /// Returns the origin's ongoing or recently ended incident.
+    pub(crate) fn latest_for(&self, origin: OriginKey) -> Option<AlertId> {
         self.latest.get(origin).copied()
     }
 
-    /// Adds the record of a response to the log of an incident. The agent must be one of the listed
-    /// contributors of the incident, and must have room in its share.
+    /// Adds a response record to an incident's log, provided that the agent is one of the
+    /// incident's contributors and is within its quota.
     pub(crate) fn log_response(
         &mut self,
         id: AlertId,
@@ -120,15 +119,16 @@ impl Incidents {
         record: Record,
         now: UnixMillis,
     ) {
-        // An expired incident counts against no share, so it must not grow.
-        let is_open_to_agent =
-            |it: &Arc<Incident>| it.lists(agent) && it.status != IncidentStatus::Expired;
-        if !self.get(id).is_some_and(is_open_to_agent) || !self.shares.has_room(agent, LIMITS) {
+        // An expired incident doesn't count against any quota, so it must not grow.
+        let accepts_record = |incident: &Arc<Incident>| {
+            incident.has_contributor(agent) && incident.status != IncidentStatus::Expired
+        };
+        if !self.get(id).is_some_and(accepts_record) || !self.quotas.has_room(agent, LIMITS) {
             return;
         }
 
         let incident = Arc::make_mut(self.by_id.get_mut(id).expect("the incident exists"));
-        incident.log_response(agent, record, &mut self.shares, now);
+        incident.log_response(agent, record, &mut self.quotas, now);
         if incident.is_listed() {
             self.record_change(id);
         }
@@ -146,34 +146,36 @@ impl Incidents {
         Arc::make_mut(self.by_id.get_mut(incident)?).finding_mut(fingerprint)
     }
 
-    /// Records that a receiver was not told about a finding of the incident.
-    pub(crate) fn mark_untold(&mut self, id: AlertId) {
+    /// Records that one of the incident's findings wasn't reported to a receiver.
+    pub(crate) fn mark_unreported(&mut self, id: AlertId) {
         if let Some(incident) = self.by_id.get_mut(id) {
-            Arc::make_mut(incident).has_untold_findings = true;
+            Arc::make_mut(incident).has_unreported_findings = true;
         }
     }
 
-    /// Returns `None` if there is room for the alert. Otherwise returns the alert that stands for it
-    /// in the overflow incident of its sender.
+    /// Returns a stand-in alert for the sender's overflow incident, or `None` if there is room for
+    /// the original.
     pub(crate) fn overflow(&mut self, alert: &StoredAlert, now: UnixMillis) -> Option<StoredAlert> {
         let sender = alert.originator();
-        let running = self.running(alert.origin.key, now);
-        let fits = running.is_none_or(|incident| !incident.is_flooded_by(&sender, &alert.rule));
-        let has_room = fits && self.shares.has_room(&sender, LIMITS);
-        if has_room || running.is_some_and(|incident| incident.is_repeated_by(alert)) {
+        let ongoing = self.ongoing(alert.origin.key, now);
+        let is_within_rule_limit =
+            ongoing.is_none_or(|incident| !incident.is_flooded_by(&sender, &alert.rule));
+        let has_room = is_within_rule_limit && self.quotas.has_room(&sender, LIMITS);
+        if has_room || ongoing.is_some_and(|incident| incident.has_occurrence(alert)) {
             return None;
         }
 
-        // Overflow incidents take room too. If none is left, all senders of a kind share one.
+        // Overflow incidents use memory too. Once the pool is exhausted, all senders of the same
+        // kind share one.
         let mut sender = sender;
-        if self.shares.is_exhausted(sender.kind, LIMITS) {
+        if self.quotas.is_exhausted(sender.kind, LIMITS) {
             sender.name = Text::default();
         }
         let origin = Origin::overflow(sender.kind.name(), &sender.name);
         self.overflows.insert(sender, now);
 
         let has_too_many_rules = self
-            .running(origin.key, now)
+            .ongoing(origin.key, now)
             .is_some_and(|incident| !incident.has_room_for_rule(&alert.rule));
         let rule = if has_too_many_rules {
             OTHER_RULES.into()
@@ -181,7 +183,7 @@ impl Incidents {
             alert.rule.clone()
         };
 
-        let fingerprint = hash_texts(origin.key.0, [&*rule]);
+        let fingerprint = hash_strings(origin.key.0, [&*rule]);
         Some(StoredAlert {
             rule,
             incident_group: IncidentGroupKey(origin.key.0),
@@ -192,8 +194,8 @@ impl Incidents {
         })
     }
 
-    /// Adds an alert to the running incident of its origin, or begins a new incident with it.
-    /// `window_ms` is the deduplication window.
+    /// Adds an alert to its origin's ongoing incident, opening a new one if necessary. `window_ms`
+    /// is the deduplication window.
     pub(crate) fn add<'a>(
         &mut self,
         alert_id: AlertId,
@@ -203,22 +205,25 @@ impl Incidents {
     ) -> TriagedAlert<'a> {
         let sender = alert.originator();
 
-        // An incident without room for the alert's rule is replaced by a new one. An overflow
-        // incident is not, because `overflow` has renamed its further rules to `OTHER_RULES`.
-        let running = self.running(alert.origin.key, now).filter(|incident| {
+        // Open a new incident if the current one has no room for the alert's rule. Overflow
+        // incidents are exempt, because `overflow` already mapped excess rules to `OTHER_RULES`.
+        let ongoing = self.ongoing(alert.origin.key, now).filter(|incident| {
             alert.origin.kind == OriginKind::Overflow || incident.has_room_for_rule(&alert.rule)
         });
-        let needed_decision = running.is_some_and(|incident| incident.needs_decision());
-        let id = match running {
+        let needed_decision = ongoing.is_some_and(|incident| incident.needs_decision());
+        let id = match ongoing {
             Some(incident) => incident.id,
-            None => self.begin(alert_id, alert, &sender, now),
+            None => self.open(alert_id, alert, &sender, now),
         };
 
-        let incident = self.by_id.get_mut(id).expect("the incident is running");
+        let incident = self
+            .by_id
+            .get_mut(id)
+            .expect("the incident was just found or created");
         let incident = Arc::make_mut(incident);
         let status_before = incident.status;
         let revision_before = incident.revision;
-        let novelty = incident.add(alert_id, alert, &sender, &mut self.shares, now, window_ms);
+        let novelty = incident.add(alert_id, alert, &sender, &mut self.quotas, now, window_ms);
 
         let triaged = TriagedAlert {
             id: alert_id,
@@ -234,15 +239,15 @@ impl Incidents {
         triaged
     }
 
-    fn begin(
+    fn open(
         &mut self,
         alert_id: AlertId,
         alert: &StoredAlert,
         sender: &Sender,
         now: UnixMillis,
     ) -> AlertId {
-        // An alert ID can repeat after the cluster has forgotten its spool. The alert must not end
-        // up in the earlier incident then, which may be resolved.
+        // An alert ID can be reused after its spool is evicted. The alert must not join the earlier
+        // incident, which may be resolved.
         let id = if self.get(alert_id).is_some() {
             self.spare_ids += 1;
             spare_id(self.spare_ids)
@@ -250,27 +255,27 @@ impl Incidents {
             alert_id
         };
 
-        let incident = Incident::new(id, alert, sender, &mut self.shares, now);
+        let incident = Incident::new(id, alert, sender, &mut self.quotas, now);
         self.by_id.insert(id, Arc::new(incident));
         self.latest.insert(alert.origin.key, id);
         id
     }
 
-    /// Changes the status, the assignee or the log of an incident.
-    pub(crate) fn change(&mut self, id: AlertId, change: impl FnOnce(&mut Incident)) {
+    /// Updates an incident's status, assignee or log.
+    pub(crate) fn update(&mut self, id: AlertId, change: impl FnOnce(&mut Incident)) {
         let Some(incident) = self.by_id.get_mut(id) else {
             return;
         };
         let incident = Arc::make_mut(incident);
 
-        // An expired incident counts against no share, until a person reopens or resolves it.
+        // An expired incident doesn't count against any quota until a user reopens or resolves it.
         let was_expired = incident.status == IncidentStatus::Expired;
         change(incident);
         match (was_expired, incident.status == IncidentStatus::Expired) {
-            (false, true) => release(&mut self.shares, incident),
+            (false, true) => release(&mut self.quotas, incident),
             (true, false) => incident
                 .charges()
-                .for_each(|(sender, bytes)| self.shares.charge(sender, bytes)),
+                .for_each(|(sender, bytes)| self.quotas.charge(sender, bytes)),
             (true, true) | (false, false) => {}
         }
 
@@ -279,9 +284,9 @@ impl Incidents {
         }
     }
 
-    /// Drops the findings of ended incidents, and removes ended incidents that are too old or not
-    /// listed. Then makes room for senders whose share is nearly used up. Returns the incidents
-    /// that have expired to make that room.
+    /// Cleans up incidents that have ended, by dropping their findings and removing any that are
+    /// unlisted or past retention. Also reclaims memory from senders that are close to their quota,
+    /// and returns the incidents that expired as a result.
     pub(crate) fn sweep(&mut self, now: UnixMillis) -> Vec<AlertId> {
         self.overflows.retain(|_, at| now.since_ms(*at) < HOUR_MS);
 
@@ -289,7 +294,7 @@ impl Incidents {
             .latest
             .iter()
             .map(|(origin, _)| *origin)
-            .filter(|origin| self.running(*origin, now).is_none())
+            .filter(|origin| self.ongoing(*origin, now).is_none())
             .collect();
         for origin in ended_origins {
             self.latest.remove(origin);
@@ -298,8 +303,8 @@ impl Incidents {
         let mut obsolete = Vec::new();
         let mut with_findings = Vec::new();
         for incident in self.iter().filter(|incident| incident.ends_at <= now) {
-            let is_too_old =
-                incident.status.is_closed() && now.since_ms(active_at(incident)) >= CLOSED_KEPT_MS;
+            let is_too_old = incident.status.is_closed()
+                && now.since_ms(last_active_at(incident)) >= CLOSED_RETENTION_MS;
             if is_too_old || !incident.is_listed() {
                 obsolete.push(incident.id);
             } else if incident.findings().next().is_some() {
@@ -316,10 +321,12 @@ impl Incidents {
         expired
     }
 
-    /// Frees memory of senders whose share is nearly used up. Their old resolved incidents are
-    /// removed first, and then their old open incidents expire. In both steps the least severe
-    /// incidents go first, and among equally severe ones the oldest. An incident with several
-    /// senders is left alone. Returns the incidents that have expired.
+    /// Reclaims memory from senders that are close to their quota, and returns the incidents that
+    /// expired.
+    ///
+    /// Old resolved incidents are removed first, and then old open incidents expire. Both steps
+    /// start with the least severe incidents, oldest first. Incidents with multiple senders are
+    /// never touched.
     fn make_room(&mut self, now: UnixMillis) -> Vec<AlertId> {
         let mut candidates: Vec<Arc<Incident>> = self
             .iter()
@@ -327,9 +334,9 @@ impl Incidents {
                 matches!(
                     incident.status,
                     IncidentStatus::Open | IncidentStatus::Resolved
-                ) && now.since_ms(active_at(incident)) >= PROTECTED_MS
+                ) && now.since_ms(last_active_at(incident)) >= PROTECTED_MS
                     && !incident.has_several_senders()
-                    && self.shares.is_crowded(&incident.sender, LIMITS)
+                    && self.quotas.is_near_quota(&incident.sender, LIMITS)
             })
             .cloned()
             .collect();
@@ -344,14 +351,14 @@ impl Incidents {
 
         let mut expired = Vec::new();
         for incident in candidates {
-            if !self.shares.is_crowded(&incident.sender, LIMITS) {
+            if !self.quotas.is_near_quota(&incident.sender, LIMITS) {
                 continue;
             }
             if incident.status == IncidentStatus::Resolved {
                 self.remove(incident.id);
             } else {
                 self.drop_findings(incident.id);
-                self.change(incident.id, |incident| incident.expire(now));
+                self.update(incident.id, |incident| incident.expire(now));
                 self.expired_at = Some(now);
                 expired.push(incident.id);
             }
@@ -370,7 +377,7 @@ impl Incidents {
             }
         }
 
-        // The rank of an incident is its position among those of its sender, the most severe first.
+        // Rank each sender's incidents separately, most severe first.
         let mut ranked = Vec::new();
         for mut incidents in by_sender.into_values() {
             incidents.sort_by_key(|incident| (incident.priority, Reverse(incident.last_at)));
@@ -383,17 +390,19 @@ impl Incidents {
         }
     }
 
-    /// Sets all stored times that are later than `now` to `now`. An incident with such a time loses
-    /// its findings, which would otherwise count as notified until the clock reaches that time
-    /// again. The incident also ends, unless it is about a component.
+    /// Clamps all stored times to `now`. Affected incidents lose their findings, which would
+    /// otherwise suppress notifications until the clock catches up. They also end, except for
+    /// component incidents.
     pub(crate) fn set_clock_back(&mut self, now: UnixMillis) {
         self.overflows.clear();
         self.expired_at = self.expired_at.min(Some(now));
 
-        let later = self.iter().filter(|incident| active_at(incident) > now);
-        for id in Vec::from_iter(later.map(|incident| incident.id)) {
+        let in_future = self
+            .iter()
+            .filter(|incident| last_active_at(incident) > now);
+        for id in Vec::from_iter(in_future.map(|incident| incident.id)) {
             self.drop_findings(id);
-            self.change(id, |incident| {
+            self.update(id, |incident| {
                 incident.first_at = incident.first_at.min(now);
                 incident.last_at = incident.last_at.min(now);
                 if incident.origin.kind != OriginKind::Component {
@@ -408,18 +417,18 @@ impl Incidents {
 
     fn drop_findings(&mut self, id: AlertId) {
         if let Some(incident) = self.by_id.get_mut(id) {
-            Arc::make_mut(incident).drop_findings(&mut self.shares);
+            Arc::make_mut(incident).drop_findings(&mut self.quotas);
         }
     }
 
     fn remove(&mut self, id: AlertId) {
         let removed = self.by_id.remove(id);
-        if let Some(incident) = removed.filter(|it| it.status != IncidentStatus::Expired) {
-            release(&mut self.shares, &incident);
+        if let Some(incident) = removed.filter(|old| old.status != IncidentStatus::Expired) {
+            release(&mut self.quotas, &incident);
         }
     }
 
-    /// Returns the senders that had no room within the last hour.
+    /// Returns the senders that overflowed within the last hour.
     pub(crate) fn overflowing(&self, now: UnixMillis) -> impl Iterator<Item = &Sender> {
         self.overflows
             .iter()
@@ -431,13 +440,13 @@ impl Incidents {
         self.expired_at
     }
 
-    /// Returns the number of the last change.
+    /// Returns the latest change number.
     pub(crate) fn last_change(&self) -> u64 {
         self.last_change
     }
 
-    /// Returns the incidents that changed after the change with this number, the latest first.
-    /// Returns `None` if there were more changes than are kept.
+    /// Returns the incidents that changed after the given change number, newest first. Returns
+    /// `None` if the change log doesn't go back that far.
     pub(crate) fn changed_after(&self, change: u64) -> Option<impl Iterator<Item = AlertId>> {
         let count = usize::try_from(self.last_change.saturating_sub(change)).ok()?;
         (count <= self.changes.len()).then(|| self.changes.iter().rev().take(count).copied())
@@ -451,20 +460,20 @@ impl Incidents {
         self.changes.push_back(id);
     }
 
-    /// Returns whether the bytes that are charged to each sender equal the sum over the incidents
-    /// that have not expired.
+    /// Returns whether each sender's quota usage matches the total for its unexpired incidents.
     #[cfg(test)]
-    pub(crate) fn are_shares_right(&self) -> bool {
-        let mut shares = Shares::default();
+    pub(crate) fn quotas_are_consistent(&self) -> bool {
+        let mut expected = Quotas::default();
         self.iter()
             .filter(|incident| incident.status != IncidentStatus::Expired)
             .flat_map(|incident| incident.charges())
-            .for_each(|(sender, bytes)| shares.charge(sender, bytes));
-        shares == self.shares
+            .for_each(|(sender, bytes)| expected.charge(sender, bytes));
+        expected == self.quotas
     }
 }
 
-/// Returns an ID that no alert has: the state numbers alerts only in generation 0 of its spool.
+/// Returns an ID that can't collide with an alert ID, because the state uses only generation 0 of
+/// its spool for alerts.
 fn spare_id(number: u64) -> AlertId {
     AlertId {
         spool: DIRECT_SPOOL,
@@ -474,14 +483,14 @@ fn spare_id(number: u64) -> AlertId {
     }
 }
 
-fn release(shares: &mut Shares, incident: &Incident) {
+fn release(quotas: &mut Quotas, incident: &Incident) {
     for (sender, bytes) in incident.charges() {
-        shares.release(sender, bytes);
+        quotas.release(sender, bytes);
     }
 }
 
-/// Returns the time of the incident's last alert or the last entry in its log.
-fn active_at(incident: &Incident) -> UnixMillis {
+/// Returns the time of the incident's last alert or log entry, whichever is later.
+fn last_active_at(incident: &Incident) -> UnixMillis {
     let logged_at = incident.log.last().map(|entry| entry.at);
     incident.last_at.max(logged_at.unwrap_or_default())
 }

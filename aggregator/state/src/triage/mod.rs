@@ -1,4 +1,4 @@
-//! What people see and decide: incidents with their findings.
+//! Triage state: incidents, their findings and users' decisions.
 
 pub(crate) mod decision;
 pub(crate) mod finding;

@@ -1,4 +1,4 @@
-//! Rule bundles: which one each node must use, and when a new one is promoted or rolled back.
+//! Assigns rule bundles to nodes, and decides when to promote or roll back a new bundle.
 
 #[cfg(test)]
 pub(crate) mod tests;
@@ -14,28 +14,28 @@ use tiercel_proto::v1::SignedBundle;
 use super::agents::AGENTS_MAX;
 use crate::{AgentState, Agents, Author, Change, Matchers, UnixMillis, UserActionError};
 
-/// Limit for stored bundles, together at most 11 MiB. Beyond it, the oldest bundle that its pool
-/// does not need is evicted.
+/// Maximum number of stored bundles (at most 11 MiB in total). Past this limit, the oldest bundle
+/// that its pool no longer needs is evicted.
 const BUNDLES_MAX: usize = 64;
 
-/// Bundles that each pool needs: a new one, the current one, and one for a rollback.
+/// Each pool needs up to three bundles: a new one, the current one and a rollback target.
 const NEEDED_PER_POOL: usize = 3;
 
-/// Time in which a promoted bundle reaches the agents, and their results reach the cluster: three
-/// heartbeats.
+/// Time allowed for a promoted bundle to reach the agents and for their results to come back (three
+/// heartbeats).
 const DELIVERY_MS: u64 = 30_000;
 
-/// A signed bundle, with the values in it that decisions need.
+/// A signed bundle and the metadata that drives its rollout.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Bundle {
     pub version: u64,
     /// Selects the nodes. Bundles with the same selector belong to one pool.
     pub selector: Matchers,
-    /// Selects the nodes of the pool that get the bundle first.
+    /// Selects the nodes in the pool that get the bundle first.
     pub canary: Matchers,
     /// Duration of the canary period on each node.
     pub canary_period_ms: u64,
-    /// Comment of the author.
+    /// The author's comment.
     pub comment: Text,
     /// See [`SignedBundle`].
     pub content: Bytes,
@@ -47,7 +47,7 @@ pub struct Bundle {
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct Rollout {
     pub bundle: Bundle,
-    /// The current version of the pool when the bundle was pushed.
+    /// The pool's current version at the time of the push.
     pub previous: Option<u64>,
     /// When the bundle was pushed.
     pub at: UnixMillis,
@@ -62,51 +62,52 @@ pub struct Rollout {
 pub enum Stage {
     /// Only the canary nodes get the bundle.
     Canary,
-    /// Since this time, all nodes of the pool get the bundle, unless the pool has a later one.
+    /// Promoted at the given time. Every node in the pool gets the bundle, unless a later one
+    /// supersedes it.
     Promoted(UnixMillis),
-    /// No node gets the bundle, for this reason.
+    /// Rolled back for the given reason. No node gets the bundle.
     RolledBack(Text),
 }
 
-/// The bundle of an agent. Version 0 stands for the rules in its configuration.
+/// An agent's bundle status. Version 0 means the agent's locally configured rules.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BundleReport {
-    /// The version that the agent uses.
+    /// The version that the agent is running.
     pub active: u64,
-    /// The version that the agent must use.
+    /// The version that the agent should be running.
     pub assigned: u64,
-    /// The result of the assigned version on the agent.
+    /// The agent's result for the assigned version.
     pub result: BundleResult,
 }
 
-/// The result of a bundle on one agent.
+/// The result of rolling out a bundle to one agent.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum BundleResult {
-    /// The agent has not loaded the bundle yet, or the canary period is running.
+    /// The agent hasn't loaded the bundle yet or is still in the canary period.
     Pending,
-    /// The agent keeps the bundle.
+    /// The agent accepted the bundle.
     #[default]
     Passed,
-    /// The agent does not use the bundle, for this reason.
+    /// The agent rejected the bundle for the given reason.
     Failed(Text),
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum BundleChange {
-    /// Adds a bundle whose version follows the latest one.
+    /// Adds a bundle, which must have the next version number.
     Push(Bundle),
-    /// Promotes a bundle without the results of its canary nodes.
+    /// Promotes a bundle without waiting for canary results.
     Promote { version: u64 },
     RollBack {
         version: u64,
-        /// Whether all other bundles of its pool are rolled back too.
+        /// Whether to also roll back all other bundles in the pool.
         pool: bool,
     },
-    /// Stores the report of an agent. The agent is the author of the action.
+    /// Stores an agent's report. The action's author identifies the agent.
     Report(BundleReport),
 }
 
-/// The stored bundles, and the reports of the agents that have one.
+/// The stored bundles and the agents' bundle reports.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub struct RuleBundles {
     rollouts: BTreeMap<u64, Rollout>,
@@ -124,8 +125,8 @@ impl Bundle {
 }
 
 impl Rollout {
-    /// Whether the bundle is rolled back if it fails on a node. This time is limited: otherwise an
-    /// attacker on one node could remove established rules from all others.
+    /// Returns whether a failure on one node still rolls the bundle back. The window is limited so
+    /// that an attacker on one node can't remove established rules from all the others.
     pub fn is_in_canary_period(&self, now: UnixMillis) -> bool {
         let canary_period_ms = self.bundle.canary_period_ms;
         match self.stage {
@@ -141,7 +142,7 @@ impl Rollout {
         matches!(self.stage, Stage::RolledBack(_))
     }
 
-    fn is_for(&self, labels: &Labels) -> bool {
+    fn applies_to(&self, labels: &Labels) -> bool {
         let select = |matchers: &Matchers| matchers.iter().all(|matcher| matcher.selects(labels));
         match self.stage {
             Stage::Canary => select(&self.bundle.selector) && select(&self.bundle.canary),
@@ -152,7 +153,7 @@ impl Rollout {
 }
 
 impl RuleBundles {
-    /// Returns the bundles, the latest first.
+    /// Returns the bundles, newest first.
     pub fn iter(&self) -> impl Iterator<Item = &Rollout> {
         self.rollouts.values().rev()
     }
@@ -161,27 +162,27 @@ impl RuleBundles {
         self.rollouts.get(&version)
     }
 
-    /// Returns the bundles of a pool that are not rolled back, the latest first.
-    pub fn of_pool(&self, selector: &Matchers) -> impl Iterator<Item = &Rollout> {
+    /// Returns a pool's bundles that haven't been rolled back, newest first.
+    pub fn in_pool(&self, selector: &Matchers) -> impl Iterator<Item = &Rollout> {
         self.iter().filter(move |rollout| {
             rollout.bundle.selector == *selector && !rollout.is_rolled_back()
         })
     }
 
-    /// Returns the latest promoted bundle of a pool.
+    /// Returns a pool's latest promoted bundle.
     pub fn current(&self, selector: &Matchers) -> Option<&Rollout> {
-        self.of_pool(selector)
+        self.in_pool(selector)
             .find(|rollout| rollout.stage != Stage::Canary)
     }
 
-    /// Returns the bundle that a node must use: the latest one of its pool.
+    /// Returns the bundle that a node should run, which is the latest in its pool.
     ///
-    /// If several pools select the node, the pool with the most matchers wins, then the first in
-    /// the alphabet. Versions play no part in that, so a new version never moves nodes to another
+    /// If several pools select the node, the one with the most matchers wins, with ties broken
+    /// alphabetically. Versions are ignored, so pushing a new version never moves nodes to another
     /// pool.
     pub fn assigned_to(&self, labels: &Labels) -> Option<&Rollout> {
         self.iter()
-            .filter(|rollout| rollout.is_for(labels))
+            .filter(|rollout| rollout.applies_to(labels))
             .min_by_key(|rollout| {
                 let matchers: Vec<_> = rollout
                     .bundle
@@ -193,12 +194,12 @@ impl RuleBundles {
             })
     }
 
-    pub fn report_of(&self, agent: &str) -> BundleReport {
+    pub fn agent_report(&self, agent: &str) -> BundleReport {
         self.reports.get(agent).cloned().unwrap_or_default()
     }
 
-    /// Returns the reports of the agents that are connected or offline. A bundle may be the reason
-    /// why an agent is offline.
+    /// Returns the reports from connected and offline agents. Offline agents are included because a
+    /// bundle may have taken them down.
     pub fn reports(&self, agents: &Agents) -> impl Iterator<Item = (&Text, &BundleReport)> {
         self.reports.iter().filter(|(name, _)| {
             agents.get(name).is_some_and(|agent| {
@@ -207,7 +208,7 @@ impl RuleBundles {
         })
     }
 
-    /// Applies a change. Returns its entry for the audit log, if it has one.
+    /// Applies a change and returns its audit log entry, if any.
     pub(crate) fn apply(
         &mut self,
         change: BundleChange,
@@ -221,7 +222,7 @@ impl RuleBundles {
                 let rollout = self
                     .rollouts
                     .get_mut(&version)
-                    .ok_or(UserActionError::Unknown)?;
+                    .ok_or(UserActionError::NotFound)?;
                 if rollout.stage != Stage::Canary {
                     return Err(UserActionError::Outdated);
                 }
@@ -229,11 +230,9 @@ impl RuleBundles {
                 Ok(Some(audit("promote", version, "")))
             }
             BundleChange::RollBack { version, pool } => {
-                let rollout = self.get(version).ok_or(UserActionError::Unknown)?;
+                let rollout = self.get(version).ok_or(UserActionError::NotFound)?;
                 let selector = rollout.bundle.selector.clone();
 
-                // A pool is the nodes that one selector chooses. With `pool`, all other bundles
-                // with the same selector are rolled back too.
                 let is_selected = |Rollout { bundle, .. }: &Rollout| {
                     bundle.version == version || (pool && bundle.selector == selector)
                 };
@@ -243,7 +242,7 @@ impl RuleBundles {
                 }
 
                 let details = if pool {
-                    "with all bundles of its pool"
+                    "including all bundles in its pool"
                 } else {
                     ""
                 };
@@ -253,7 +252,7 @@ impl RuleBundles {
         }
     }
 
-    /// Promotes the bundles whose canary period is over and has passed on the canary nodes.
+    /// Promotes the bundles that have completed their canary period successfully.
     pub(crate) fn promote_passed(&mut self, agents: &Agents, now: UnixMillis) {
         let passed: Vec<u64> = self
             .iter()
@@ -269,7 +268,8 @@ impl RuleBundles {
         }
     }
 
-    /// Whether at least one agent is assigned this version, and it has passed on all of them.
+    /// Returns whether the version is assigned to at least one agent and has passed everywhere it
+    /// is assigned.
     fn has_passed(&self, version: u64, agents: &Agents) -> bool {
         let mut canaries = self
             .reports(agents)
@@ -279,13 +279,13 @@ impl RuleBundles {
             && canaries.all(|(_, report)| report.result == BundleResult::Passed)
     }
 
-    /// Removes the reports of agents that are no longer listed.
+    /// Removes the reports from agents that are no longer registered.
     pub(crate) fn expire(&mut self, agents: &Agents) {
         self.reports.retain(|name, _| agents.get(name).is_some());
     }
 
-    /// Adds a bundle, which must have the next version number. It goes to its canary nodes first,
-    /// or is promoted at once if it names none.
+    /// Adds a bundle, which must have the next version number. It goes to the canary nodes first,
+    /// or is promoted immediately if it has no canary selector.
     fn push(
         &mut self,
         bundle: Bundle,
@@ -298,8 +298,6 @@ impl RuleBundles {
             return Err(UserActionError::Outdated);
         }
 
-        // Make room by evicting the oldest bundle that is not needed. The latest bundles of each
-        // selector are needed: a new one, the current one, and one for a rollback.
         if self.rollouts.len() >= BUNDLES_MAX {
             let evicted = self
                 .rollouts
@@ -309,13 +307,12 @@ impl RuleBundles {
             self.rollouts.remove(&evicted);
         }
 
-        // The new bundle replaces a bundle with the same selector, and so for the same nodes, that
-        // is still on the canary nodes.
-        let is_unfinished = |rollout: &Rollout| {
+        // The new bundle supersedes any bundle in the same pool that is still in the canary stage.
+        let is_superseded = |rollout: &Rollout| {
             rollout.stage == Stage::Canary && rollout.bundle.selector == bundle.selector
         };
         self.roll_back(
-            is_unfinished,
+            is_superseded,
             &format!("version {version} was pushed before this version was promoted"),
         );
 
@@ -342,12 +339,12 @@ impl RuleBundles {
     }
 
     fn is_needed(&self, bundle: &Bundle) -> bool {
-        self.of_pool(&bundle.selector)
+        self.in_pool(&bundle.selector)
             .take(NEEDED_PER_POOL)
             .any(|needed| needed.bundle.version == bundle.version)
     }
 
-    /// Rolls back the selected bundles, and returns how many of them were not rolled back before.
+    /// Rolls back the selected bundles and returns how many were newly rolled back.
     fn roll_back(&mut self, is_selected: impl Fn(&Rollout) -> bool, reason: &str) -> usize {
         let mut count = 0;
         for rollout in self
@@ -361,7 +358,7 @@ impl RuleBundles {
         count
     }
 
-    /// Stores the report of an agent. A failure during the canary period rolls back the agent's bundle. A
+    /// Stores an agent's report. A failure during the canary period rolls the bundle back, and a
     /// success on a canary node may promote it.
     fn set_report(
         &mut self,

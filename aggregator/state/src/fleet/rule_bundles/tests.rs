@@ -1,21 +1,21 @@
-//! Rollouts as scripts, with a canary period of 60 seconds.
+//! Scripted rollout tests. The canary period is 60 seconds.
 
 use super::*;
 use crate::tests::ada;
 use crate::{AuthorKind, Command, Reply, State, UserAction};
 
-/// Returns the command of a line such as `push VERSION [SELECTOR [CANARY]]` or
-/// `passed AGENT VERSION`. `SELECTOR` and `CANARY` are matchers separated by commas, or `all` for
-/// none. `trying`, `passed` and `flooded` are reports of an agent about the canary period of a bundle.
+/// Parses a script line such as `push VERSION [SELECTOR [CANARY]]` or `passed AGENT VERSION`.
+/// `SELECTOR` and `CANARY` are comma-separated matchers, or `all` to match every node. `trying`,
+/// `passed` and `flooded` are an agent's canary reports.
 pub(crate) fn command(at: UnixMillis, verb: &str, words: &[&str]) -> Command {
     let number = |position: usize| words[position].parse().unwrap();
     let matchers = |position: usize| {
-        let texts = words
+        let specs = words
             .get(position)
             .into_iter()
             .filter(|text| **text != "all")
             .flat_map(|text| text.split(','));
-        Matchers::new(texts.map(|text| text.parse().unwrap()).collect())
+        Matchers::new(specs.map(|text| text.parse().unwrap()).collect())
     };
     let report = |result| {
         let report = BundleReport {
@@ -61,9 +61,9 @@ pub(crate) fn command(at: UnixMillis, verb: &str, words: &[&str]) -> Command {
     }
 }
 
-/// Runs lines that begin with their time in seconds. `node LABEL... => VERSION` checks the bundle
-/// that a node with these labels gets, where 0 means none. Any other line is a command, which must
-/// succeed unless it ends with `=> ERROR`.
+/// Runs a script in which each line starts with a time in seconds. `node LABEL... => VERSION`
+/// asserts which bundle a node with those labels gets (0 for none). Any other line is a command,
+/// which must succeed unless it ends with `=> ERROR`.
 #[track_caller]
 fn check(script: &str) -> State {
     let mut state = State::default();
@@ -75,7 +75,7 @@ fn check(script: &str) -> State {
         let (words, expected) = line.split_once(" => ").unwrap_or((line, ""));
         let words: Vec<_> = words.split(' ').collect();
         let at = UnixMillis(words[0].parse::<u64>().unwrap() * 1000);
-        let found = if words[1] == "node" {
+        let actual = if words[1] == "node" {
             let labels = words.iter().filter_map(|label| label.split_once('='));
             let labels = labels
                 .map(|(name, value)| (name.to_owned(), value.to_owned()))
@@ -92,7 +92,7 @@ fn check(script: &str) -> State {
         } else {
             String::new()
         };
-        assert_eq!(found, expected, "{line}");
+        assert_eq!(actual, expected, "{line}");
     }
     state
 }
@@ -181,12 +181,12 @@ fn rollback_skips_a_bundle_that_was_never_promoted() {
          0 rollback 3
          0 node canary=yes => 1
          0 rollback 3 => Outdated
-         0 rollback 4 => Unknown",
+         0 rollback 4 => NotFound",
     );
 }
 
 #[test]
-fn bundles_that_a_pool_needs_are_not_evicted() {
+fn needed_bundles_are_not_evicted() {
     let pushes: String = (2..200)
         .map(|version| format!("0 push {version}\n"))
         .collect();

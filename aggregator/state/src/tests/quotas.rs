@@ -1,13 +1,17 @@
-//! One sender that floods the state changes nothing for the others.
+//! Checks that a sender that floods the state doesn't affect other senders.
 
 use super::*;
 use crate::triage::incident::{FINDINGS_PER_RULE_MAX, RULES_MAX};
 
 const DAY_MS: u64 = 86_400_000;
 
-/// Admits `count` critical alerts of the agent `lab-7`, which are all different findings. `vary`
-/// changes each of them further, and gets its number.
-fn flood(state: &mut State, count: u128, receivers: &str, vary: impl Fn(&mut StoredAlert, u128)) {
+/// Admits `count` critical alerts from agent `lab-7`, each a distinct finding.
+fn flood(
+    state: &mut State,
+    count: u128,
+    receivers: &str,
+    customize: impl Fn(&mut StoredAlert, u128),
+) {
     let template = alert("flood/noise+lab-7^", receivers);
     let first = u128::from(state.counters().accepted);
 
@@ -16,7 +20,7 @@ fn flood(state: &mut State, count: u128, receivers: &str, vary: impl Fn(&mut Sto
             let mut alert = template.clone();
             alert.fingerprint = Fingerprint(number);
             alert.spread_key = SpreadKey(number);
-            vary(&mut alert, number);
+            customize(&mut alert, number);
             Item::Alert(alert)
         });
         let batch = Batch {
@@ -26,7 +30,7 @@ fn flood(state: &mut State, count: u128, receivers: &str, vary: impl Fn(&mut Sto
         state.apply(admit(state.now().plus_ms(20), vec![batch]));
     }
     assert_eq!(state.imbalance(), 0);
-    assert!(state.incidents.are_shares_right());
+    assert!(state.incidents.quotas_are_consistent());
 }
 
 fn with_new_origin(alert: &mut StoredAlert, number: u128) {
@@ -36,12 +40,12 @@ fn with_new_origin(alert: &mut StoredAlert, number: u128) {
     alert.resource = alert.hostname.clone();
 }
 
-/// Gives the alert an output of 256 KiB and a rule of its own. The rate limit of a rule then does
-/// not apply, and only the sender's share of memory limits the notifications.
+/// Gives the alert a 256 KiB output and a unique rule. This bypasses the per-rule rate limit,
+/// leaving only the sender's memory quota.
 fn with_large_body(alert: &mut StoredAlert, number: u128) {
     alert.rule = format!("rule {number}").into();
 
-    // In protobuf, a field that is appended replaces the earlier one.
+    // In protobuf, the last occurrence of a field wins.
     let output = v1::Alert {
         output: "x".repeat(256 << 10),
         ..v1::Alert::default()
@@ -49,7 +53,7 @@ fn with_large_body(alert: &mut StoredAlert, number: u128) {
     alert.body = [&alert.body, &*output.encode_to_vec()].concat().into();
 }
 
-/// Returns a state in which the last alert of `lab-7` was above the limit for findings of a rule.
+/// Returns a state in which `lab-7` has just exceeded the per-rule finding limit.
 fn state_with_overflow() -> State {
     let mut state = State::default();
     flood(
@@ -64,11 +68,11 @@ fn state_with_overflow() -> State {
 fn overflow_incident(state: &State) -> &Arc<Incident> {
     let mut incidents = state.incidents();
     let overflow = incidents.find(|incident| incident.origin.kind == OriginKind::Overflow);
-    overflow.expect("the flood has overflowed")
+    overflow.expect("the flood should create an overflow incident")
 }
 
 #[test]
-fn million_findings_of_one_sender_change_nothing_of_another() {
+fn million_findings_do_not_affect_other_senders() {
     let mut state = State::default();
     for line in [
         "0s direct open/a+db-1^@pager taken/a+db-1@pager known/a+db-1@pager",
@@ -80,7 +84,7 @@ fn million_findings_of_one_sender_change_nothing_of_another() {
     }
     let before: Vec<Arc<Incident>> = state.incidents().cloned().collect();
 
-    // The findings have one origin, then each has its own, and then its own rule too.
+    // Flood with a single origin, then with unique origins, then with unique rules as well.
     flood(&mut state, 400_000, "pager", |_, _| {});
     flood(&mut state, 400_000, "pager", with_new_origin);
     flood(&mut state, 200_000, "pager", |alert, number| {
@@ -91,13 +95,17 @@ fn million_findings_of_one_sender_change_nothing_of_another() {
     for incident in &before {
         assert_eq!(state.incident(incident.id), Some(incident));
     }
-    let overflowing = Vec::from_iter(state.overflowing_senders(state.now()).map(|it| &*it.name));
+    let overflowing = Vec::from_iter(
+        state
+            .overflowing_senders(state.now())
+            .map(|sender| &*sender.name),
+    );
     assert_eq!(overflowing, ["lab-7"]);
     assert!(state.incidents().count() < 50_000);
     assert!(state.to_format(FORMAT).unwrap().len() < 20 << 20);
 
-    // The next attack on `db-1` gets an incident of its own, and is notified at once. When an
-    // earlier incident of `db-1` is resolved, the receiver still gets that update.
+    // The next attack on `db-1` gets its own incident and notifies immediately. Resolving an
+    // earlier `db-1` incident still updates the receiver.
     deliver_all(&mut state);
     run(
         &mut state,
@@ -127,7 +135,7 @@ fn million_findings_of_one_sender_change_nothing_of_another() {
 }
 
 #[test]
-fn further_findings_of_a_rule_are_one_visible_finding_and_hide_no_other_rule() {
+fn excess_findings_collapse_without_masking_other_rules() {
     let mut state = State::default();
     flood(
         &mut state,
@@ -142,7 +150,7 @@ fn further_findings_of_a_rule_are_one_visible_finding_and_hide_no_other_rule() {
     );
 
     let overflow = overflow_incident(&state);
-    assert_eq!((overflow.findings_len(), overflow.alerts), (1, 500));
+    assert_eq!((overflow.finding_count(), overflow.alerts), (1, 500));
     assert_eq!(overflow.origin.to_string(), "lab-7, too many findings");
     assert_eq!(state.counters().overflowed, 500);
     assert_eq!(
@@ -153,19 +161,20 @@ fn further_findings_of_a_rule_are_one_visible_finding_and_hide_no_other_rule() {
     let incident = latest_incident(&state, "flood+lab-7").unwrap();
     assert_eq!(&*incident.rules[1].name, "theft");
 
-    // The receiver learns of the first of these alerts in a message, and of the rest in a summary.
+    // The first overflow alert gets a message, and the rest get a summary.
     run(&mut state, "100s tick", &mut String::new());
-    let summarised = deliver_all(&mut state)
-        .into_iter()
-        .find_map(|it| match it.content {
-            Content::RateLimitSummary(summary) => Some(summary.alerts),
-            Content::Finding(_) | Content::Group(_) => None,
-        });
-    assert_eq!(summarised, Some(499));
+    let summarized =
+        deliver_all(&mut state)
+            .into_iter()
+            .find_map(|notification| match notification.content {
+                Content::RateLimitSummary(summary) => Some(summary.alerts),
+                Content::Finding(_) | Content::Group(_) => None,
+            });
+    assert_eq!(summarized, Some(499));
 }
 
 #[test]
-fn crowded_sender_loses_its_least_severe_incidents_after_a_day_and_they_are_expired() {
+fn quota_pressure_expires_least_severe_incidents_after_a_day() {
     let mut state = State::default();
     run(
         &mut state,
@@ -187,10 +196,14 @@ fn crowded_sender_loses_its_least_severe_incidents_after_a_day_and_they_are_expi
         state.incidents_by_status()[3],
         (IncidentStatus::Resolved, 0)
     );
-    assert!(state.incidents.are_shares_right());
+    assert!(state.incidents.quotas_are_consistent());
 
-    // The expiry is reported to the receiver, to health and in the audit log.
-    let events = Vec::from_iter(deliver_all(&mut state).into_iter().map(|it| it.event));
+    // The expiry is reported to the receiver, the health check and the audit log.
+    let events = Vec::from_iter(
+        deliver_all(&mut state)
+            .into_iter()
+            .map(|notification| notification.event),
+    );
     assert_eq!(events, [NotificationEvent::Expired]);
     assert_eq!(state.last_expiry_at(), Some(state.now()));
     assert_eq!(
@@ -198,7 +211,7 @@ fn crowded_sender_loses_its_least_severe_incidents_after_a_day_and_they_are_expi
         "expire incident"
     );
 
-    // The sender has room again, and a person can still decide about an expired incident.
+    // The sender has room again, and an expired incident can still be triaged.
     run(
         &mut state,
         "172801s direct next/a+lab-7",
@@ -214,18 +227,19 @@ fn crowded_sender_loses_its_least_severe_incidents_after_a_day_and_they_are_expi
 }
 
 #[test]
-fn receiver_that_is_down_gets_summaries_of_a_flood_and_takes_nothing_from_others() {
+fn delivery_quota_is_per_sender_and_receiver() {
     let mut state = State::default();
     flood(&mut state, 100, "down", with_large_body);
 
-    // The share of one sender is 16 MiB.
+    // Each sender's quota is 16 MiB.
     let counters = state.counters();
     assert_eq!(
         (counters.routed_notified, counters.routed_overflowed),
         (64, 36)
     );
 
-    // Another sender still has room at this receiver, and the flooding one at another receiver.
+    // Other senders can still use this receiver, and the flooding sender can still use other
+    // receivers.
     run(
         &mut state,
         "1s direct a+db-1@down a+lab-7@hook",
@@ -255,7 +269,7 @@ fn flood_of_inhibition_sources_leaves_room_for_other_senders() {
 }
 
 #[test]
-fn dead_letters_of_a_flood_evict_none_of_another_sender() {
+fn flood_evicts_only_its_own_dead_letters() {
     let mut state = State::default();
     for number in 1..=crate::delivery::dead_letters::LETTERS_MAX + 5 {
         let host = if number == 1 { "db-1" } else { "lab-7" };
@@ -268,12 +282,12 @@ fn dead_letters_of_a_flood_evict_none_of_another_sender() {
         }
     }
 
-    let first_left = Vec::from_iter(state.notifications().take(2).map(|it| it.id.0));
-    assert_eq!(first_left, [1, 7]);
+    let oldest_remaining = Vec::from_iter(state.notifications().take(2).map(|letter| letter.id.0));
+    assert_eq!(oldest_remaining, [1, 7]);
 }
 
 #[test]
-fn sender_cannot_use_up_the_limits_of_an_incident_for_another() {
+fn incident_limits_are_per_sender() {
     let mut state = state_with_overflow();
     assert_eq!(state.counters().overflowed, 1);
 
@@ -285,22 +299,23 @@ fn sender_cannot_use_up_the_limits_of_an_incident_for_another() {
 }
 
 #[test]
-fn one_finding_in_ever_new_pods_stays_within_the_share() {
+fn pod_churn_stays_within_quota() {
     let mut state = State::default();
     flood(&mut state, 320_000, "none", |alert, number| {
         alert.fingerprint = Fingerprint(0);
         alert.pod = format!("pod-{number}").into();
     });
 
-    assert_eq!(overflow_incident(&state).findings_len(), 1);
+    assert_eq!(overflow_incident(&state).finding_count(), 1);
 }
 
 #[test]
-fn crowded_sender_loses_no_incident_and_no_message_in_which_another_has_a_part() {
-    // The flooding sender begins the incident of a workload, and an incident group that has another host too.
+fn quota_pressure_spares_shared_incidents_and_messages() {
+    // The flooding sender opens a workload incident and an incident group, both shared with another
+    // host.
     let mut state = State::default();
     for line in [
-        "0s direct shop/a+=lab-7@pager shop/a+=db-1@pager row/a+lab-7@pager row/a+db-1@pager",
+        "0s direct shop/a+=lab-7@pager shop/a+=db-1@pager job/a+lab-7@pager job/a+db-1@pager",
         "30s tick",
     ] {
         run(&mut state, line, &mut String::new());
@@ -317,7 +332,7 @@ fn crowded_sender_loses_no_incident_and_no_message_in_which_another_has_a_part()
     state.apply(command(UnixMillis(2 * DAY_MS), "tick", &[]));
     assert!(state.counters().messages_evicted > 0);
 
-    let statuses = ["row+lab-7", "row+db-1", "shop"]
+    let statuses = ["job+lab-7", "job+db-1", "shop"]
         .map(|origin| latest_incident(&state, origin).unwrap().status);
     assert_eq!(
         statuses,
@@ -330,31 +345,35 @@ fn crowded_sender_loses_no_incident_and_no_message_in_which_another_has_a_part()
 
     // The receiver still gets an update when either of the two open incidents is acknowledged.
     deliver_all(&mut state);
-    for origin in ["shop", "row+db-1"] {
+    for origin in ["shop", "job+db-1"] {
         let line = format!("172801s acknowledge {origin}");
         run(&mut state, &line, &mut String::new());
-        let statuses = Vec::from_iter(deliver_all(&mut state).iter().map(|it| it.event.status()));
+        let statuses = Vec::from_iter(
+            deliver_all(&mut state)
+                .iter()
+                .map(|notification| notification.event.status()),
+        );
         assert_eq!(statuses, [IncidentStatus::Acknowledged], "{origin}");
     }
 }
 
 #[test]
-fn acknowledged_overflow_incident_still_reports_its_further_alerts() {
+fn acknowledged_overflow_incident_still_reports_new_alerts() {
     let mut state = state_with_overflow();
     let id = overflow_incident(&state).id;
-    state.incidents.change(id, |incident| {
+    state.incidents.update(id, |incident| {
         incident.status = IncidentStatus::Acknowledged
     });
-    let summarised = state.counters().routed_rate_limited;
+    let summarized = state.counters().routed_rate_limited;
 
     flood(&mut state, 1, "inbox", |_, _| {});
 
     assert_eq!(state.counters().acknowledged, 0);
-    assert_eq!(state.counters().routed_rate_limited, summarised + 1);
+    assert_eq!(state.counters().routed_rate_limited, summarized + 1);
 }
 
 #[test]
-fn rule_above_the_limit_begins_a_new_incident() {
+fn exceeding_the_rule_limit_opens_a_new_incident() {
     let mut state = State::default();
 
     flood(
