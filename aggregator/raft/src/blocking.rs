@@ -1,11 +1,10 @@
-//! Runs work that waits for the disk.
+//! Runs blocking disk I/O.
 
 use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::task::JoinError;
 
-/// Runs the work on a separate thread, so that it does not block the runtime threads that send
-/// heartbeats. A single-threaded runtime belongs to a test with a deterministic order, so there the
-/// work runs in place.
+/// Runs `work` on the blocking pool so that it can't stall the runtime threads that send
+/// heartbeats. On a single-threaded runtime, which only deterministic tests use, it runs inline.
 pub(crate) async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
 ) -> Result<T, JoinError> {

@@ -1,8 +1,8 @@
-//! The cluster's time, with which commands are stamped.
+//! Cluster time, which is used to timestamp commands.
 //!
-//! No single wall clock decides it. Each member runs the time on its monotonic clock, and corrects it
-//! by the wall clocks of a majority of the voters. If even those jump, the member waits a few minutes
-//! before it follows them, because the time of the log cannot go back.
+//! No single wall clock is trusted. Each member advances the time using its monotonic clock and
+//! corrects it against the wall clocks of a majority of voters. If the majority's clocks jump, the
+//! member waits a few minutes before following them, because log time can't go backward.
 
 use std::time::{Duration, Instant, SystemTime};
 
@@ -10,55 +10,55 @@ use tiercel_state::UnixMillis;
 
 use crate::quorum::majority;
 
-/// The wall clock of this machine is used as it is while it is this close to the agreed time.
+/// The local wall clock is used as is while it stays this close to the agreed time.
 const WALL_ERROR_MS_MAX: u64 = 1_000;
 
-/// The largest correction of the cluster's time that is applied at once. A larger correction counts
-/// as a jump.
+/// The largest correction that is applied immediately. Anything larger is treated as a jump.
 pub(crate) const STEP_MS_MAX: u64 = 60_000;
 
-/// How long the clocks must stay at their new time before a jump is followed.
+/// How long a jump must persist before cluster time follows it.
 const JUMP_WAIT: Duration = Duration::from_mins(5);
 
-/// While the time of the log is ahead of the agreed time, the cluster's time runs more slowly,
-/// until the agreed time has caught up. It loses one second in every `SLEW_PARTS` seconds.
-pub(crate) const SLEW_PARTS: u32 = 10;
+/// While log time is ahead of the agreed time, cluster time runs slow, losing one second every
+/// `SLEW_DIVISOR` seconds until the agreed time catches up.
+pub(crate) const SLEW_DIVISOR: u32 = 10;
 
-/// A time that keeps running on the monotonic clock.
+/// A timestamp that advances with the monotonic clock.
 #[derive(Debug, Clone, Copy)]
-struct Running {
+struct AnchoredTime {
     time: UnixMillis,
     since: Instant,
 }
 
-impl Running {
+impl AnchoredTime {
     fn at(self, instant: Instant) -> UnixMillis {
         self.time
             .plus(instant.saturating_duration_since(self.since))
     }
 
-    fn slowed_at(self, instant: Instant) -> UnixMillis {
+    fn slewed_at(self, instant: Instant) -> UnixMillis {
         let elapsed = instant.saturating_duration_since(self.since);
-        self.time.plus(elapsed - elapsed / SLEW_PARTS)
+        self.time.plus(elapsed - elapsed / SLEW_DIVISOR)
     }
 }
 
 #[derive(Debug)]
 pub(crate) struct Clock {
-    /// The time that a majority has confirmed; `None` until this process has reached a majority.
-    agreed: Option<Running>,
-    /// The time of the majority since it has jumped away from `agreed`.
-    jump: Option<Running>,
-    /// The last time that was adopted from the log.
-    log: Running,
+    /// The time confirmed by a majority. `None` until this process first compares clocks with a
+    /// majority of the voters.
+    agreed: Option<AnchoredTime>,
+    /// The majority's time, if it has jumped away from `agreed`.
+    jump: Option<AnchoredTime>,
+    /// The latest timestamp adopted from the log.
+    log: AnchoredTime,
 }
 
-/// A jump of the majority's clocks that the cluster has not followed yet.
+/// A jump in the majority's clocks that cluster time hasn't followed yet.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct PendingJump {
-    /// The time of the majority.
+    /// The majority's current time.
     pub(crate) to: UnixMillis,
-    pub(crate) followed_in: Duration,
+    pub(crate) applies_in: Duration,
 }
 
 impl Clock {
@@ -66,34 +66,34 @@ impl Clock {
         Self {
             agreed: None,
             jump: None,
-            log: Running {
+            log: AnchoredTime {
                 time: UnixMillis::default(),
                 since: started_at,
             },
         }
     }
 
-    /// Returns the time for a command that is proposed now, or for comparison with times in the
-    /// state. It is never before `log`, the time of the last command.
+    /// Returns the current cluster time, for stamping a command or comparing with timestamps in the
+    /// state. Never earlier than `log`, the last command's timestamp.
     pub(crate) fn now(&mut self, wall: UnixMillis, log: UnixMillis, at: Instant) -> UnixMillis {
-        if log > self.log.slowed_at(at) {
-            self.log = Running {
+        if log > self.log.slewed_at(at) {
+            self.log = AnchoredTime {
                 time: log,
                 since: at,
             };
         }
-        let continued = self.log.slowed_at(at);
+        let log_time = self.log.slewed_at(at);
 
         match self.agreed.map(|agreed| agreed.at(at)) {
-            Some(agreed) if agreed.0.abs_diff(wall.0) <= WALL_ERROR_MS_MAX => wall.max(continued),
-            Some(agreed) => agreed.max(continued),
-            // A new cluster has no other time.
+            Some(agreed) if agreed.0.abs_diff(wall.0) <= WALL_ERROR_MS_MAX => wall.max(log_time),
+            Some(agreed) => agreed.max(log_time),
+            // A new cluster has no other time source.
             None if log == UnixMillis::default() => wall,
-            None => continued,
+            None => log_time,
         }
     }
 
-    /// Corrects the time by the wall clocks of the voters that have responded. `now` is the result of
+    /// Corrects the time using the wall clocks of the voters that responded. `now` is the result of
     /// [`Self::now`].
     pub(crate) fn observe(
         &mut self,
@@ -102,16 +102,18 @@ impl Clock {
         now: UnixMillis,
         at: Instant,
     ) {
-        let Some(time) = time_of_majority(readings, voters, now) else {
+        let Some(time) = majority_time(readings, voters, now) else {
             return;
         };
-        let observed = Running { time, since: at };
+        let observed = AnchoredTime { time, since: at };
         let is_near = |other: UnixMillis| other.0.abs_diff(time.0) <= STEP_MS_MAX;
 
-        // The observed time is adopted at once if it is near the agreed time. It is also adopted if
-        // there is no agreed time yet, because a process that has just started cannot tell a jump
-        // from an outage. And it is adopted if it is near `now`: then another leader or an operator
-        // has already advanced the log to that time.
+        // Adopt the observed time immediately if any of these is true:
+        // - It is close to the agreed time.
+        // - There is no agreed time yet. A newly started process can't distinguish a jump from an
+        //   outage.
+        // - It is close to `now`, meaning that another leader or an operator already advanced the
+        //   log.
         let is_step = self.agreed.is_none_or(|agreed| is_near(agreed.at(at))) || is_near(now);
         let jump = self
             .jump
@@ -126,7 +128,7 @@ impl Clock {
         }
     }
 
-    /// Returns what the wall clocks of a majority show, even if the cluster has not followed them.
+    /// Returns the majority's wall clock time, even if cluster time hasn't followed it yet.
     pub(crate) fn wall_time(&self, at: Instant) -> Option<UnixMillis> {
         Some(self.jump.or(self.agreed)?.at(at))
     }
@@ -134,26 +136,26 @@ impl Clock {
     pub(crate) fn pending_jump(&self, at: Instant) -> Option<PendingJump> {
         self.jump.map(|jump| PendingJump {
             to: jump.at(at),
-            followed_in: JUMP_WAIT.saturating_sub(at.saturating_duration_since(jump.since)),
+            applies_in: JUMP_WAIT.saturating_sub(at.saturating_duration_since(jump.since)),
         })
     }
 }
 
-/// Returns the median of the clocks if all voters have responded. With fewer readings, the median
-/// could be any time in a range, and the result is the one in that range that is closest to `now`.
-/// Returns `None` without a majority.
-fn time_of_majority(readings: &[UnixMillis], voters: usize, now: UnixMillis) -> Option<UnixMillis> {
+/// Returns the median reading if all voters responded. With fewer readings, the true median lies in
+/// a range, and this returns the point in that range closest to `now`. Returns `None` without a
+/// majority.
+fn majority_time(readings: &[UnixMillis], voters: usize, now: UnixMillis) -> Option<UnixMillis> {
     let mut sorted = readings.to_vec();
     sorted.sort_unstable();
 
     let needed = majority(voters);
-    let reached_by_majority = *sorted.iter().rev().nth(needed - 1)?;
-    let passed_by_no_majority = *sorted.get(needed - 1)?;
-    Some(now.max(reached_by_majority).min(passed_by_no_majority))
+    let lower_bound = *sorted.iter().rev().nth(needed - 1)?;
+    let upper_bound = *sorted.get(needed - 1)?;
+    Some(now.max(lower_bound).min(upper_bound))
 }
 
-/// Returns the wall clock time of this machine. It may be wrong, so nothing that lasts may depend on
-/// it alone.
+/// Returns the local wall clock time. It may be wrong, so durable state must not depend on it
+/// alone.
 pub fn wall_clock() -> UnixMillis {
     SystemTime::now().into()
 }
@@ -165,7 +167,7 @@ mod tests {
     const START_MS: i64 = 1_795_430_000_000;
     const DAY_S: i64 = 86_400;
 
-    /// The clock of a leader, with a log that has all times that it returns.
+    /// A simulated leader that writes every timestamp it produces to its log.
     struct Leader {
         clock: Clock,
         log: UnixMillis,
@@ -174,7 +176,7 @@ mod tests {
     }
 
     impl Leader {
-        /// Starts a member whose log has a command from this many seconds after the start.
+        /// Creates a leader whose last command is timestamped `log_s` seconds after the start.
         fn new(voters: usize, log_s: i64) -> Self {
             let started_at = Instant::now();
             Self {
@@ -185,9 +187,9 @@ mod tests {
             }
         }
 
-        /// Simulates a round of probes, `true_s` seconds after the start. `errors_s` says by how
-        /// many seconds each wall clock is wrong, that of the leader first. Returns by how many
-        /// seconds the time of the next command is wrong.
+        /// Simulates a probe round `true_s` seconds after the start. `errors_s` holds each wall
+        /// clock's error in seconds, leader first. Returns the error in the next command's
+        /// timestamp, in seconds.
         fn error_at(&mut self, true_s: u64, errors_s: &[i64]) -> i64 {
             let at = self.started_at + Duration::from_secs(true_s);
             let true_ms = START_MS + true_s.cast_signed() * 1_000;
@@ -210,7 +212,7 @@ mod tests {
             for true_s in [0, 5, 600, 7_200] {
                 assert_eq!(leader.error_at(true_s, &[error, 0, 0]), 0);
             }
-            // Not even if the third member is down.
+            // This holds even when the third member is down.
             assert_eq!(leader.error_at(7_205, &[error, 0]), 0);
             assert_eq!(leader.error_at(8_000, &[error, 0]), 0);
             assert_eq!(leader.error_at(9_000, &[error]), 0);
@@ -218,7 +220,7 @@ mod tests {
     }
 
     #[test]
-    fn jump_is_followed_only_when_it_has_lasted() {
+    fn follows_jump_only_if_it_persists() {
         let mut leader = Leader::new(1, 0);
         assert_eq!(leader.error_at(0, &[0]), 0);
         assert_eq!(leader.error_at(5, &[40 * DAY_S]), 0);
@@ -230,14 +232,14 @@ mod tests {
     }
 
     #[test]
-    fn outage_is_followed_at_once_when_a_majority_is_back() {
+    fn catches_up_after_outage_once_majority_returns() {
         let mut leader = Leader::new(3, -10 * DAY_S);
         assert_eq!(leader.error_at(0, &[0]), -10 * DAY_S);
         assert_eq!(leader.error_at(1, &[0, 40 * DAY_S]), 0);
     }
 
     #[test]
-    fn log_that_is_ahead_advances_more_slowly_until_the_clocks_have_caught_up() {
+    fn slews_while_log_time_is_ahead() {
         let mut leader = Leader::new(1, 3_600);
         assert_eq!(leader.error_at(0, &[0]), 3_600);
         assert_eq!(leader.error_at(18_000, &[0]), 1_800);

@@ -1,5 +1,4 @@
-//! The disk of the data directory: free space, and usage and duration of log writes in each of the
-//! last hours.
+//! Data disk statistics: free space, plus an hourly history of disk usage and log write latency.
 
 use std::collections::VecDeque;
 use std::path::{Path, PathBuf};
@@ -14,44 +13,43 @@ use crate::protocol::peer_info::DiskHour;
 use tiercel_state::UnixMillis;
 use tokio_util::sync::CancellationToken;
 
-/// Number of stored hours.
-const HOURS: usize = 24;
+const HISTORY_HOURS: usize = 24;
 const HOUR_MS: u64 = 3_600_000;
 
-/// How often the current hour is updated.
+/// How often the current hour's statistics are updated.
 const INTERVAL: Duration = Duration::from_secs(60);
 
-/// Space on a disk.
+/// Free and total disk space.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct DiskSpace {
     /// Bytes available to unprivileged processes.
     pub free_bytes: u64,
-    /// Size of the file system in bytes.
+    /// Filesystem size in bytes.
     pub total_bytes: u64,
 }
 
-/// The usage of the disk and the mean duration of log writes, for each of the last hours.
+/// Hourly history of disk usage and mean log write latency.
 #[derive(Debug, Default)]
 pub(crate) struct DiskTrend(Mutex<Trend>);
 
 #[derive(Debug, Default)]
 struct Trend {
     hours: VecDeque<DiskHour>,
-    /// The hour that the last element of `hours` describes, counted from 1970.
+    /// The newest hour in `hours`, counted from the Unix epoch.
     hour: u64,
-    /// The statistics of writes at the start of that hour.
-    before: WriteStats,
-    /// The statistics of writes at the last update.
+    /// Write statistics at the start of that hour.
+    baseline: WriteStats,
+    /// Write statistics at the last update.
     latest: WriteStats,
 }
 
 impl DiskTrend {
-    /// Returns the last hours, oldest first.
+    /// Returns the hourly history, oldest first.
     pub(crate) fn hours(&self) -> Vec<DiskHour> {
         self.0.lock().hours.iter().copied().collect()
     }
 
-    /// Records the trend until the node stops.
+    /// Records the trend until shutdown.
     pub(crate) async fn run(
         self: Arc<Self>,
         log: LogStore,
@@ -59,33 +57,31 @@ impl DiskTrend {
         stop: CancellationToken,
     ) {
         loop {
-            self.record(wall_clock(), log.writes(), disk_space(&data));
-            let pause = tokio::time::sleep(INTERVAL);
-            if stop.run_until_cancelled(pause).await.is_none() {
+            self.record(wall_clock(), log.write_stats(), disk_space(&data));
+            let delay = tokio::time::sleep(INTERVAL);
+            if stop.run_until_cancelled(delay).await.is_none() {
                 return;
             }
         }
     }
 
-    /// Records the mean duration of writes and the used disk space for the current hour, and begins
-    /// a new hour if necessary.
+    /// Updates the current hour's mean write latency and disk usage, starting a new hour if needed.
     fn record(&self, now: UnixMillis, writes: WriteStats, disk: Option<DiskSpace>) {
         let mut trend = self.0.lock();
         let hour = now.0 / HOUR_MS;
         if trend.hours.is_empty() || trend.hour != hour {
-            if trend.hours.len() == HOURS {
+            if trend.hours.len() == HISTORY_HOURS {
                 trend.hours.pop_front();
             }
             trend.hours.push_back(DiskHour::default());
             trend.hour = hour;
-            trend.before = trend.latest;
+            trend.baseline = trend.latest;
         }
         trend.latest = writes;
 
-        // The statistics are totals since the start of the process. `trend.before` has the totals
-        // from before this hour, which are subtracted.
-        let seconds = (writes.seconds_total - trend.before.seconds_total).max(0.0);
-        let count = (writes.writes - trend.before.writes).max(1);
+        // The statistics are cumulative, so subtract the totals from before this hour.
+        let seconds = (writes.seconds_total - trend.baseline.seconds_total).max(0.0);
+        let count = (writes.writes - trend.baseline.writes).max(1);
         let mean = Duration::from_secs_f64(seconds / count as f64);
         let write_us = u64::try_from(mean.as_micros()).unwrap_or(u64::MAX);
         let used_percent = disk.map_or(0, |disk| {
@@ -103,10 +99,10 @@ impl DiskTrend {
 }
 
 pub(crate) fn disk_space(path: &Path) -> Option<DiskSpace> {
-    let found = rustix::fs::statvfs(path).ok()?;
+    let stats = rustix::fs::statvfs(path).ok()?;
     Some(DiskSpace {
-        free_bytes: found.f_bavail * found.f_frsize,
-        total_bytes: found.f_blocks * found.f_frsize,
+        free_bytes: stats.f_bavail * stats.f_frsize,
+        total_bytes: stats.f_blocks * stats.f_frsize,
     })
 }
 
@@ -115,7 +111,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_hour_has_the_mean_of_its_own_writes() {
+    fn computes_mean_latency_per_hour() {
         let trend = DiskTrend::default();
         let record = |at_ms, writes, seconds_total, free_bytes| {
             let stats = WriteStats {
@@ -133,9 +129,8 @@ mod tests {
             );
         };
 
-        // The arguments are the time, the running totals of writes and of their seconds, and the
-        // free bytes. Hour 0 has 10 writes in 0.01 s, and hour 1 has 10 more in 0.1 s. At their
-        // ends, 100 and 50 of the 200 bytes are free.
+        // Hour 0 has 10 writes totaling 0.01s and ends with 100 of 200 bytes free. Hour 1 has 10
+        // more totaling 0.1s and ends with 50 bytes free.
         record(0, 0, 0.0, 200);
         record(60_000, 10, 0.01, 100);
         record(HOUR_MS, 20, 0.11, 50);
@@ -151,12 +146,11 @@ mod tests {
         ];
         assert_eq!(trend.hours(), hours);
 
-        // After many hours without writes, only the last 24 hours are kept, and the newest has a
-        // mean of 0.
+        // Only the last 24 hours are kept, and an idle hour has a mean of 0.
         (2..40).for_each(|hour| record(hour * HOUR_MS, 20, 0.11, 50));
         assert_eq!(
             (trend.hours().len(), trend.hours()[23].write_us),
-            (HOURS, 0)
+            (HISTORY_HOURS, 0)
         );
     }
 }

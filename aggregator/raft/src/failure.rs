@@ -1,16 +1,16 @@
-//! Permanent failures, after which a node must stop.
+//! Fatal failures that force a member to stop.
 
 use std::fmt;
 
 use tokio::sync::watch;
 
-/// Why a node had to stop.
+/// The reason a member had to stop.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Failure {
-    /// The node can no longer guarantee that its log, vote or state is correct. A restart may be
-    /// sufficient.
+    /// The member can no longer guarantee that its log, vote or state is correct. A restart may fix
+    /// this.
     Broken(String),
-    /// The other members do not accept this node. A restart does not help.
+    /// The other members reject this member. A restart won't help.
     Removed(String),
 }
 
@@ -32,11 +32,11 @@ impl fmt::Display for Failure {
     }
 }
 
-/// Records the first failure only, because later failures are its consequences.
+/// Records only the first failure, since later ones are just fallout.
 pub(crate) fn fail(failure: &watch::Sender<Option<Failure>>, reason: &Failure) {
-    failure.send_if_modified(|known| {
-        let is_first = known.is_none();
-        known.get_or_insert_with(|| reason.clone());
+    failure.send_if_modified(|current| {
+        let is_first = current.is_none();
+        current.get_or_insert_with(|| reason.clone());
         is_first
     });
 }

@@ -1,19 +1,26 @@
-//! The replicated log of the aggregator. This is the only crate that uses openraft.
+//! The aggregator's replicated log. This is the only crate that uses openraft.
 //!
-//! The crate makes several nodes apply the same commands to their `tiercel_state::State`, in the
-//! same order. It stores the log and the snapshots, talks to the other members, and carries out
-//! the changes of membership that operators request. What a command means is decided by
-//! `tiercel-state`.
+//! It ensures that every member applies the same commands to its `tiercel_state::State` in the same
+//! order. It stores the log and snapshots, communicates with other members, and performs the
+//! membership changes that operators request. Command semantics live in `tiercel-state`.
 //!
-//! [`Cluster`] is the handle that the rest of the aggregator uses. [`Cluster::start`] opens the
-//! data of a node with a [`ClusterConfig`], [`Cluster::propose`] commits a command,
-//! [`Cluster::read`] reads the applied state, and [`Cluster::operate`] performs an [`Operation`]
-//! such as adding a member. [`join`], [`restore`] and [`recover`] prepare the data directory of a
-//! node that is not running.
+//! The rest of the aggregator uses the [`Cluster`] handle. [`Cluster::start`] opens a member's data
+//! using a [`ClusterConfig`], [`Cluster::propose`] commits a command, [`Cluster::read`] reads the
+//! applied state, and [`Cluster::operate`] performs an [`Operation`] such as adding a member.
+//! [`join`], [`restore`] and [`recover`] prepare a stopped member's data directory.
 //!
-//! Start reading at `start.rs` and `cluster/mod.rs`. openraft calls three parts of this crate:
-//! `log` stores entries, `state_machine` applies them, and `transport` sends them to the other
-//! members, where `service.rs` receives them.
+//! Start reading at `start.rs` and `cluster/mod.rs`. openraft calls into three modules: `log`
+//! stores entries, `state_machine` applies them, and `transport` sends them to other members, where
+//! `service.rs` receives them.
+//!
+//! The supporting modules are:
+//!
+//! - `cluster/elections.rs` decides when to start an election.
+//! - `clock` derives cluster time from a majority of the voters' clocks.
+//! - `membership` bootstraps the cluster, changes its members and transfers leadership.
+//! - `health` probes peers to exchange component health and compare state checksums.
+//!   `health/components.rs` checks this member's commits, disk, clock and certificate.
+//! - `recovery` creates a new cluster from a backup or a surviving member's data.
 
 mod blocking;
 mod clock;
@@ -47,20 +54,20 @@ pub use health::doctor::HealthReport;
 pub use health::{Health, MEMBERS, describe_component};
 pub use log::{LogError, LogOwner, WRITE_BUCKETS_SECONDS};
 pub use membership::admin::OPERATION_TIMEOUT;
-pub use membership::join::{JoinError, has_log, join, owner_of};
+pub use membership::join::{JoinError, data_dir_owner, has_log, join};
 pub use protocol::join_token::{JoinToken, JoinTokenError};
 pub use protocol::operation::{Operation, OperationError, Outcome};
 pub use protocol::peer_info::{
     BackupFailure, BackupRecord, DiskHour, ExporterClaim, FsyncTimes, MembershipStatus, PeerInfo,
     StateChecksum,
 };
-pub use protocol::proposal::{Admitted, ProposalForwarding, ProposeError};
+pub use protocol::proposal::{AdmitResult, ProposalForwarding, ProposeError};
 pub use protocol::snapshot_file::SnapshotFile;
-pub use protocol::types::{InvalidAddress, Member, NodeId, TypeConfig, check_address};
+pub use protocol::types::{InvalidAddress, Member, MemberId, TypeConfig, check_address};
 pub use quorum::majority;
 pub use recovery::backup::{BackupError, Manifest, verify_backup};
 pub use recovery::{Losses, RestoreError, RestoreOptions, RestoreSummary, recover, restore};
-pub use service::{PassToAgents, PeerRequestError, ReadHistory, ReadSecret};
+pub use service::{AgentQueryHandler, PeerRequestError, ReadHistory, ReadSecret};
 pub use start_error::StartError;
 pub use state_machine::snapshot::SnapshotError;
 pub use transport::probe::PeerStatus;

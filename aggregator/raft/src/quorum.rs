@@ -1,21 +1,22 @@
 //! Quorum calculations for membership changes.
 
-use crate::protocol::types::NodeId;
+use crate::protocol::types::MemberId;
 use std::collections::BTreeSet;
 
-/// Returns how many of these voters form a quorum.
+/// Returns the quorum size for the given number of voters.
 pub fn majority(voters: usize) -> usize {
     voters / 2 + 1
 }
 
-/// Returns why the voters after a change would have no quorum, or `None` if they would have one.
-pub(crate) fn objection(voters: &BTreeSet<NodeId>, alive: &BTreeSet<NodeId>) -> Option<String> {
-    let answering = voters.intersection(alive).count();
+/// Returns an error message if too few of `voters` are alive to form a quorum.
+pub(crate) fn shortfall(voters: &BTreeSet<MemberId>, alive: &BTreeSet<MemberId>) -> Option<String> {
+    let responding = voters.intersection(alive).count();
     let needed = majority(voters.len());
     let unreachable: Vec<String> = voters.difference(alive).map(ToString::to_string).collect();
-    (answering < needed).then(|| {
+    (responding < needed).then(|| {
         format!(
-            "the change would need a quorum of {} of {} voters, but only {answering} respond (not responding: {})",
+            "the change would need a quorum of {} out of {} voters, but only {responding} \
+             responded (not responding: {})",
             needed,
             voters.len(),
             unreachable.join(", ")
@@ -23,12 +24,12 @@ pub(crate) fn objection(voters: &BTreeSet<NodeId>, alive: &BTreeSet<NodeId>) -> 
     })
 }
 
-/// Describes how many failures a number of voters tolerates, as a message for the operator.
-pub(crate) fn strength(voters: usize) -> String {
+/// Describes how many failures the given number of voters can tolerate.
+pub(crate) fn describe_fault_tolerance(voters: usize) -> String {
     match voters - majority(voters).min(voters) {
-        0 => format!("{voters} voters tolerate no failure"),
-        1 => format!("{voters} voters tolerate one failure"),
-        spare => format!("{voters} voters tolerate {spare} failures"),
+        0 => format!("a {voters}-voter cluster cannot tolerate any failures"),
+        1 => format!("a {voters}-voter cluster can tolerate one failure"),
+        spare => format!("a {voters}-voter cluster can tolerate {spare} failures"),
     }
 }
 
@@ -39,13 +40,20 @@ mod tests {
     #[test]
     fn change_must_leave_a_reachable_quorum() {
         assert_eq!([1, 2, 3, 4, 5].map(majority), [1, 2, 2, 3, 3]);
-        assert_eq!(objection(&[1, 2, 3].into(), &[1, 2].into()), None);
-        let reason = objection(&[1, 2].into(), &[1, 3].into()).unwrap();
+        assert_eq!(shortfall(&[1, 2, 3].into(), &[1, 2].into()), None);
+        let reason = shortfall(&[1, 2].into(), &[1, 3].into()).unwrap();
         assert_eq!(
             reason,
-            "the change would need a quorum of 2 of 2 voters, but only 1 respond (not responding: 2)"
+            "the change would need a quorum of 2 out of 2 voters, but only 1 responded (not \
+             responding: 2)"
         );
-        assert_eq!(strength(2), "2 voters tolerate no failure");
-        assert_eq!(strength(5), "5 voters tolerate 2 failures");
+        assert_eq!(
+            describe_fault_tolerance(2),
+            "a 2-voter cluster cannot tolerate any failures"
+        );
+        assert_eq!(
+            describe_fault_tolerance(5),
+            "a 5-voter cluster can tolerate 2 failures"
+        );
     }
 }

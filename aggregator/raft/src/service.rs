@@ -1,4 +1,4 @@
-//! gRPC service for the other members.
+//! The gRPC service that members expose to each other.
 
 use std::error::Error;
 use std::io;
@@ -28,7 +28,7 @@ use crate::protocol::join_token::JoinRequest;
 use crate::protocol::operation::{OperateRequest, Operation};
 use crate::protocol::peer_info::PeerInfoRequest;
 use crate::protocol::proposal::ProposalForwarding;
-use crate::protocol::types::{Member, NodeId, Raft, Snapshot, TypeConfig};
+use crate::protocol::types::{Member, MemberId, Raft, Snapshot, TypeConfig};
 use crate::protocol::wire::{MESSAGE_BYTES_MAX, SnapshotHeader, decode, encode};
 
 const LIMITS: Limits = Limits {
@@ -40,33 +40,33 @@ const LIMITS: Limits = Limits {
     connections_per_certificate_max: 64,
     streams_max: 200,
     headers_bytes_max: 8 << 10,
-    // The largest message takes this long at 0.5 Mbit/s.
+    // Long enough to transfer the largest message at about 0.5 Mbit/s.
     body_timeout: Duration::from_mins(2),
     buffered_bytes_max: 8 * MESSAGE_BYTES_MAX,
 };
 
-/// The function with which a member responds to [`Cluster::read_history`]. It may block.
+/// Handles [`Cluster::read_history`] requests from peers. May block.
 pub type ReadHistory =
     Arc<dyn Fn(&[u8]) -> Result<Bytes, Box<dyn Error + Send + Sync>> + Send + Sync>;
 
-/// The function with which a member responds to [`Cluster::read_secret`]. It may block.
+/// Handles [`Cluster::read_secret`] requests from peers. May block.
 pub type ReadSecret = Arc<dyn Fn(&str) -> Option<String> + Send + Sync>;
 
-/// How a member responds to [`Cluster::query_agents`].
-pub trait PassToAgents: Send + Sync + 'static {
-    /// Passes an encoded [`v1::QueryAgents`] to the agents of this member, and returns an encoded
+/// Handles [`Cluster::query_agents`] requests from peers.
+pub trait AgentQueryHandler: Send + Sync + 'static {
+    /// Forwards an encoded [`v1::QueryAgents`] to this member's agents, and returns an encoded
     /// [`v1::AgentResponses`].
-    fn pass(&self, request: Bytes) -> BoxFuture<'_, Result<Bytes, prost::DecodeError>>;
+    fn handle_query(&self, request: Bytes) -> BoxFuture<'_, Result<Bytes, prost::DecodeError>>;
 }
 
 /// Why a request to another member's history or agents failed.
 #[derive(Debug, thiserror::Error)]
 pub enum PeerRequestError {
-    #[error("it is no member")]
+    #[error("not a cluster member")]
     NotMember,
-    #[error("it was not probed yet")]
+    #[error("not probed yet")]
     NotProbed,
-    /// The request or the last probe did not get through.
+    /// The request or the last probe failed.
     #[error(transparent)]
     Transport(#[from] WireError),
     /// The member responded with this error message.
@@ -75,69 +75,76 @@ pub enum PeerRequestError {
 }
 
 impl Cluster {
-    /// Sends a request to the history of another member. Fails at once if the member has not
-    /// responded to the last probe.
+    /// Queries another member's history. Fails immediately if that member didn't respond to the
+    /// last probe.
     pub async fn read_history(
         &self,
-        node: NodeId,
+        member_id: MemberId,
         request: Bytes,
     ) -> Result<Bytes, PeerRequestError> {
-        let member = self.responding_member(node)?;
-        let answer = self.inner.peers.read_history(node, &member, request).await;
-        answer?.map_err(PeerRequestError::Remote)
+        let member = self.responding_member(member_id)?;
+        let response = self
+            .inner
+            .peers
+            .read_history(member_id, &member, request)
+            .await;
+        response?.map_err(PeerRequestError::Remote)
     }
 
-    /// Sends a request to the agents of another member; see [`PassToAgents::pass`].
+    /// Queries another member's agents. See [`AgentQueryHandler::handle_query`].
     pub async fn query_agents(
         &self,
-        node: NodeId,
+        member_id: MemberId,
         request: Bytes,
         timeout: Duration,
     ) -> Result<Bytes, PeerRequestError> {
-        let member = self.member_with_id(node)?;
+        let member = self.member_with_id(member_id)?;
         let peers = &self.inner.peers;
-        let answer = peers.query_agents(node, &member, request, timeout).await;
-        answer?.map_err(PeerRequestError::Remote)
+        let response = peers
+            .query_agents(member_id, &member, request, timeout)
+            .await;
+        response?.map_err(PeerRequestError::Remote)
     }
 
-    /// Asks another member for the secret of a receiver. Returns `None` if that member does not
-    /// have the secret, or does not respond.
-    pub async fn read_secret(&self, node: NodeId, name: &str) -> Option<String> {
-        let member = self.member_with_id(node).ok()?;
+    /// Fetches a receiver secret from another member. Returns `None` if that member doesn't have it
+    /// or doesn't respond.
+    pub async fn read_secret(&self, member_id: MemberId, name: &str) -> Option<String> {
+        let member = self.member_with_id(member_id).ok()?;
         self.inner
             .peers
-            .read_secret(node, &member, name)
+            .read_secret(member_id, &member, name)
             .await
             .ok()?
     }
 
-    fn responding_member(&self, node: NodeId) -> Result<Member, PeerRequestError> {
-        let member = self.member_with_id(node)?;
+    fn responding_member(&self, member_id: MemberId) -> Result<Member, PeerRequestError> {
+        let member = self.member_with_id(member_id)?;
         let last_probe = self
             .peer_statuses()
-            .remove(&node)
+            .remove(&member_id)
             .ok_or(PeerRequestError::NotProbed)?;
         last_probe.response?;
         Ok(member)
     }
 
-    fn member_with_id(&self, node: NodeId) -> Result<Member, PeerRequestError> {
+    fn member_with_id(&self, member_id: MemberId) -> Result<Member, PeerRequestError> {
         let mut members = self.status().members.into_iter();
-        let found = members.find(|member| member.node == node);
+        let found = members.find(|member| member.member_id == member_id);
         Ok(found.ok_or(PeerRequestError::NotMember)?.member)
     }
 
-    /// Serves the other members on this listener, in a task that ends when the node stops.
+    /// Spawns a task that serves peers on `listener` until shutdown.
     ///
     /// # Errors
-    /// If the socket cannot be registered with the current tokio runtime.
+    ///
+    /// Fails if the socket can't be registered with the current tokio runtime.
     pub fn serve_peers(
         &self,
         listener: TcpListener,
         credentials: &Credentials,
         forwarding: Arc<dyn ProposalForwarding>,
         history: ReadHistory,
-        agents: Arc<dyn PassToAgents>,
+        agents: Arc<dyn AgentQueryHandler>,
         secrets: ReadSecret,
     ) -> io::Result<()> {
         let service = RaftServer::new(Service {
@@ -155,10 +162,10 @@ impl Cluster {
             InterceptedService::new(service, move |request| cluster.reject_revoked(request));
         let router = Routes::new(service).into_axum_router();
 
-        let serving = Server::new("listen.raft", LIMITS, router, credentials.rejections())
+        let server = Server::new("listen.raft", LIMITS, router, credentials.rejections())
             .with_tls(ServerTls::new(credentials, &[Role::Aggregator]).grpc_config())
             .serve(listener.into(), self.inner.stop.clone())?;
-        tokio::spawn(serving);
+        tokio::spawn(server);
         Ok(())
     }
 
@@ -177,12 +184,12 @@ impl Cluster {
     }
 }
 
-/// Handles the requests of peers. The listener accepts only certificates with the role aggregator.
+/// Handles peer requests. The listener accepts only certificates with the `aggregator` role.
 struct Service {
     cluster: Cluster,
     forwarding: Arc<dyn ProposalForwarding>,
     history: ReadHistory,
-    agents: Arc<dyn PassToAgents>,
+    agents: Arc<dyn AgentQueryHandler>,
     secrets: ReadSecret,
 }
 
@@ -192,20 +199,20 @@ impl Service {
     }
 
     fn open<T: DeserializeOwned>(&self, body: &[u8]) -> Result<T, WireError> {
-        self.cluster.inner.peers.local_node.open(body)
+        self.cluster.inner.peers.local_member.open(body)
     }
 
     fn open_stored<T: Stored>(&self, body: &[u8]) -> Result<T, WireError> {
-        self.cluster.inner.peers.local_node.open_stored(body)
+        self.cluster.inner.peers.local_member.open_stored(body)
     }
 
-    /// Decodes a message of openraft. Such messages are rejected until this node has verified its
-    /// membership with the peers that respond.
+    /// Decodes an openraft message. Fails until this member has verified its membership with its
+    /// reachable peers.
     fn decode_raft_message<T: DeserializeOwned>(&self, body: &[u8]) -> Result<T, WireError> {
-        if !*self.cluster.inner.is_known.borrow() {
+        if !*self.cluster.inner.membership_verified.borrow() {
             return Err(WireError::new(
                 ErrorCode::Unavailable,
-                "node is starting and has not verified its membership yet",
+                "member is starting and has not verified its membership yet",
             ));
         }
         self.open(body)
@@ -221,7 +228,7 @@ impl v1::raft_server::Raft for Service {
         let message: AppendEntriesRequest<TypeConfig> =
             self.decode_raft_message(&request.into_inner().body)?;
         self.cluster.record_leader_contact(&message.vote);
-        answer(&self.raft().append_entries(message).await)
+        respond(&self.raft().append_entries(message).await)
     }
 
     async fn vote(
@@ -229,11 +236,11 @@ impl v1::raft_server::Raft for Service {
         request: Request<v1::RaftRequest>,
     ) -> Result<Response<v1::RaftResponse>, Status> {
         let message = self.decode_raft_message(&request.into_inner().body)?;
-        answer(&self.raft().vote(message).await)
+        respond(&self.raft().vote(message).await)
     }
 
-    /// Receives a snapshot from the leader in chunks, writes it to a file, and installs it. The
-    /// first chunk also has the header.
+    /// Streams a snapshot from the leader to a file and installs it. The first chunk carries the
+    /// header.
     async fn install_snapshot(
         &self,
         request: Request<Streaming<v1::SnapshotChunk>>,
@@ -246,16 +253,16 @@ impl v1::raft_server::Raft for Service {
         let SnapshotHeader { vote, meta } = self.decode_raft_message(&first.header)?;
         info!(snapshot = %meta.snapshot_id, "receiving snapshot");
 
-        let receiving = self.raft().begin_receiving_snapshot().await;
+        let result = self.raft().begin_receiving_snapshot().await;
         let file =
-            receiving.map_err(|error| WireError::new(ErrorCode::Unavailable, error.to_string()))?;
+            result.map_err(|error| WireError::new(ErrorCode::Unavailable, error.to_string()))?;
 
         let mut next = Some(first.data);
         while let Some(data) = next {
-            let same_file = (*file).clone();
-            let written = tokio::task::spawn_blocking(move || same_file.append(&data)).await;
-            let written = written.unwrap_or_else(|error| Err(io::Error::other(error)));
-            written.map_err(|error| {
+            let handle = (*file).clone();
+            let joined = tokio::task::spawn_blocking(move || handle.append(&data)).await;
+            let write_result = joined.unwrap_or_else(|error| Err(io::Error::other(error)));
+            write_result.map_err(|error| {
                 let message = format!("failed to write snapshot: {error}");
                 WireError::new(ErrorCode::Unavailable, message)
             })?;
@@ -266,7 +273,7 @@ impl v1::raft_server::Raft for Service {
             meta,
             snapshot: file,
         };
-        answer(&self.raft().install_full_snapshot(vote, snapshot).await)
+        respond(&self.raft().install_full_snapshot(vote, snapshot).await)
     }
 
     async fn propose(
@@ -274,7 +281,7 @@ impl v1::raft_server::Raft for Service {
         request: Request<v1::RaftRequest>,
     ) -> Result<Response<v1::RaftResponse>, Status> {
         let batches = self.open_stored(&request.into_inner().body)?;
-        answer(&self.forwarding.admit(batches).await)
+        respond(&self.forwarding.admit(batches).await)
     }
 
     async fn peer_info(
@@ -291,24 +298,28 @@ impl v1::raft_server::Raft for Service {
         request: Request<v1::RaftRequest>,
     ) -> Result<Response<v1::RaftResponse>, Status> {
         let name = tiercel_tls::peer(&request)?.identity.name().to_owned();
-        let JoinRequest { node, token, disk } = decode(&request.into_inner().body)?;
+        let JoinRequest {
+            member_id,
+            token,
+            disk,
+        } = decode(&request.into_inner().body)?;
 
         let operation = Operation::Join {
-            node,
+            member_id,
             token,
             name: name.clone(),
             disk,
         };
         let author = Author::new(AuthorKind::Member, name);
-        answer(&self.cluster.operate(&author, operation).await)
+        respond(&self.cluster.operate(&author, operation).await)
     }
 
     async fn change_membership(
         &self,
         request: Request<v1::RaftRequest>,
     ) -> Result<Response<v1::RaftResponse>, Status> {
-        let OperateRequest { by, operation } = self.open(&request.into_inner().body)?;
-        answer(&self.cluster.perform(&by, operation).await)
+        let OperateRequest { author, operation } = self.open(&request.into_inner().body)?;
+        respond(&self.cluster.perform(&author, operation).await)
     }
 
     async fn read_index(
@@ -316,7 +327,7 @@ impl v1::raft_server::Raft for Service {
         request: Request<v1::RaftRequest>,
     ) -> Result<Response<v1::RaftResponse>, Status> {
         let () = self.open(&request.into_inner().body)?;
-        answer(&self.cluster.read_index().await)
+        respond(&self.cluster.read_index().await)
     }
 
     async fn timeout_now(
@@ -324,9 +335,9 @@ impl v1::raft_server::Raft for Service {
         request: Request<v1::RaftRequest>,
     ) -> Result<Response<v1::RaftResponse>, Status> {
         let () = self.decode_raft_message(&request.into_inner().body)?;
-        let asked = self.raft().trigger().elect().await;
-        asked.map_err(|error| WireError::new(ErrorCode::Unavailable, error.to_string()))?;
-        answer(&())
+        let result = self.raft().trigger().elect().await;
+        result.map_err(|error| WireError::new(ErrorCode::Unavailable, error.to_string()))?;
+        respond(&())
     }
 
     async fn user_action(
@@ -338,7 +349,7 @@ impl v1::raft_server::Raft for Service {
             .cluster
             .apply_user_action_as_leader(author, action)
             .await;
-        answer(&result)
+        respond(&result)
     }
 
     async fn report_heartbeats(
@@ -346,7 +357,7 @@ impl v1::raft_server::Raft for Service {
         request: Request<v1::RaftRequest>,
     ) -> Result<Response<v1::RaftResponse>, Status> {
         let heartbeats = self.open_stored(&request.into_inner().body)?;
-        answer(&self.forwarding.record_heartbeats(heartbeats))
+        respond(&self.forwarding.record_heartbeats(heartbeats))
     }
 
     async fn read_history(
@@ -356,8 +367,8 @@ impl v1::raft_server::Raft for Service {
         let request: Bytes = self.open(&request.into_inner().body)?;
         let history = self.history.clone();
         let response = tokio::task::spawn_blocking(move || history(&request)).await;
-        let response = response.map_err(|_| Status::unavailable("node is stopping"))?;
-        answer(&response.map_err(|error| error.to_string()))
+        let response = response.map_err(|_| Status::unavailable("member is shutting down"))?;
+        respond(&response.map_err(|error| error.to_string()))
     }
 
     async fn query_agents(
@@ -365,8 +376,8 @@ impl v1::raft_server::Raft for Service {
         request: Request<v1::RaftRequest>,
     ) -> Result<Response<v1::RaftResponse>, Status> {
         let request: Bytes = self.open(&request.into_inner().body)?;
-        let response = self.agents.pass(request).await;
-        answer(&response.map_err(|error| error.to_string()))
+        let response = self.agents.handle_query(request).await;
+        respond(&response.map_err(|error| error.to_string()))
     }
 
     async fn read_secret(
@@ -376,11 +387,11 @@ impl v1::raft_server::Raft for Service {
         let name: String = self.open(&request.into_inner().body)?;
         let secrets = self.secrets.clone();
         let secret = tokio::task::spawn_blocking(move || secrets(&name)).await;
-        answer(&secret.map_err(|_| Status::unavailable("node is stopping"))?)
+        respond(&secret.map_err(|_| Status::unavailable("member is shutting down"))?)
     }
 }
 
-fn answer(message: &impl Serialize) -> Result<Response<v1::RaftResponse>, Status> {
+fn respond(message: &impl Serialize) -> Result<Response<v1::RaftResponse>, Status> {
     Ok(Response::new(v1::RaftResponse {
         body: encode(message)?,
     }))

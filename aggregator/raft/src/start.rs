@@ -1,4 +1,4 @@
-//! Starts a node: opens its data, then starts openraft and the background tasks.
+//! Member startup: opens the data directory, then starts openraft and the background tasks.
 
 use std::sync::Arc;
 
@@ -14,53 +14,54 @@ use crate::health::peer_monitor::PeerMonitor;
 use crate::membership::bootstrap::Bootstrap;
 use crate::protocol::types::Raft;
 use crate::start_error::StartError;
-use crate::transport::local_node::LocalNode;
+use crate::transport::local_member::LocalMember;
 use crate::transport::network::Network;
 use crate::transport::peers::Peers;
 
 impl Cluster {
-    /// Opens the data of the node, then joins or bootstraps the cluster. The current tokio runtime
-    /// must have more than one thread, so that other work does not delay heartbeats.
+    /// Opens the data directory, then joins or bootstraps the cluster. Requires a tokio runtime
+    /// with more than one thread, so that other work doesn't delay heartbeats.
     pub async fn start(
         config: &ClusterConfig,
         credentials: &Credentials,
         sink: Arc<dyn AlertSink>,
     ) -> Result<Self, StartError> {
         let settings = Arc::new(config.build()?);
-        std::fs::create_dir_all(&config.data).map_err(|source| StartError::Folder {
+        std::fs::create_dir_all(&config.data).map_err(|source| StartError::DataDir {
             path: config.data.clone(),
             source: source.into(),
         })?;
 
-        let (log, machine) = data_directory::open(&config.data, config.node, sink).await?;
+        let (log, machine) = data_directory::open(&config.data, config.member_id, sink).await?;
         let machine = machine.with_checksums(config.checksum_interval);
 
-        let local_node = LocalNode {
-            node: config.node,
+        let local_member = LocalMember {
+            member_id: config.member_id,
             disk: log.disk(),
             state: machine.shared(),
         };
-        let peers = Peers::new(local_node, ClientTls::new(credentials));
+        let peers = Peers::new(local_member, ClientTls::new(credentials));
         let network = Network {
             peers: peers.clone(),
         };
-        let raft = Raft::new(config.node, settings, network, log.clone(), machine)
+        let raft = Raft::new(config.member_id, settings, network, log.clone(), machine)
             .await
             .map_err(consensus_error)?;
 
         let is_new = !raft.is_initialized().await.map_err(consensus_error)?;
 
-        // The node rejects Raft messages until the peer monitor has verified that the other members
-        // know it. A new node has no votes or entries yet, so it counts as known from the start.
-        let (set_known, is_known) = watch::channel(is_new);
-        let (cluster, failure) = Self::new(config, credentials, raft, log, peers, is_known);
+        // Raft messages are rejected until the peer monitor verifies that the peers recognize this
+        // member. A new member has no votes or entries yet, so it doesn't need to wait.
+        let (verified_sender, membership_verified) = watch::channel(is_new);
+        let (cluster, failure) =
+            Self::new(config, credentials, raft, log, peers, membership_verified);
 
         if is_new && !config.members.is_empty() {
             tokio::spawn(cluster.bootstrap(config, failure.clone()).run());
         }
         let monitor = PeerMonitor {
             cluster: cluster.clone(),
-            is_known: set_known,
+            membership_verified: verified_sender,
             failure,
         };
         tokio::spawn(monitor.run());
@@ -81,7 +82,7 @@ impl Cluster {
         Bootstrap {
             raft: self.inner.raft.clone(),
             peers: self.inner.peers.clone(),
-            founders: config.members.clone(),
+            initial_members: config.members.clone(),
             name: self.inner.name.clone(),
             may_bootstrap: config.bootstrap,
             failure,

@@ -1,4 +1,4 @@
-//! Why a node cannot start.
+//! Startup errors.
 
 use tiercel_disk::DiskError;
 
@@ -6,7 +6,7 @@ use crate::cluster::config::ClusterConfigError;
 use crate::log::LogError;
 use crate::state_machine::snapshot::SnapshotError;
 
-/// Why the node cannot start.
+/// An error starting a member.
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
     /// The configuration is invalid.
@@ -20,7 +20,7 @@ pub enum StartError {
     Snapshot(#[from] SnapshotError),
     /// The data directory cannot be created.
     #[error("failed to create {}", path.display())]
-    Folder {
+    DataDir {
         /// The data directory.
         path: std::path::PathBuf,
         #[source]

@@ -1,10 +1,10 @@
-//! Configuration of the replicated log.
+//! Replicated log configuration.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use crate::protocol::types::{Member, NodeId};
+use crate::protocol::types::{Member, MemberId};
 use crate::transport::append_limit::APPEND_ENTRIES_MAX;
 use openraft::SnapshotPolicy;
 
@@ -15,42 +15,42 @@ const LAG_ENTRIES_MAX: u64 = 20_000;
 /// Maximum time to send a snapshot to a peer.
 const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(300);
 
-/// Settings of the replicated log on one node.
+/// One member's replicated log settings.
 #[derive(Debug, Clone)]
 pub struct ClusterConfig {
-    pub node: NodeId,
-    /// Directory for the log and the snapshots.
+    pub member_id: MemberId,
+    /// Directory for the log and snapshots.
     pub data: PathBuf,
-    /// Initial members of a new cluster, including this node. The members of an existing cluster
-    /// are stored in its log.
-    pub members: BTreeMap<NodeId, Member>,
-    /// Whether a node without data may bootstrap a new cluster.
+    /// Initial members of a new cluster, including this one. An existing cluster stores its
+    /// membership in the log.
+    pub members: BTreeMap<MemberId, Member>,
+    /// Whether a member with no data may bootstrap a new cluster.
     pub bootstrap: bool,
-    /// Interval between heartbeats of the leader.
+    /// Leader heartbeat interval.
     pub heartbeat: Duration,
-    /// Minimum time without contact to the leader before a node starts an election. Each node draws
-    /// a random timeout between the minimum and the maximum. If the leader does not respond to
-    /// probes either, the election starts earlier, when the lease of the leader ends.
+    /// Minimum time without leader contact before a member starts an election. Each member picks a
+    /// random timeout between the minimum and maximum. If the leader doesn't respond to probes
+    /// either, the election starts earlier, when the leader lease expires.
     pub election_timeout_min: Duration,
-    /// Maximum time without contact to the leader before a node starts an election.
+    /// Maximum time without leader contact before a member starts an election.
     pub election_timeout_max: Duration,
     /// Conditions that trigger a snapshot.
     pub snapshot: SnapshotTriggers,
-    /// Interval between state checksums, measured by the clock of the log. Members with different
-    /// intervals have fewer checksums in common.
+    /// Interval between state checksums, in log time. Members with different intervals have fewer
+    /// checksums in common.
     pub checksum_interval: Duration,
 }
 
-/// Conditions that trigger a snapshot, whichever is met first. Without the limit in bytes, a quiet
-/// cluster with large entries would fill its disk.
+/// Snapshot thresholds. Whichever is reached first triggers a snapshot. Without the byte limit, a
+/// quiet cluster with large entries would fill its disk.
 #[derive(Debug, Clone, Copy)]
 pub struct SnapshotTriggers {
     /// Entries since the last snapshot.
     pub entries: u64,
-    /// Bytes appended to the log since the last snapshot. Alerts are compressed there.
+    /// Bytes appended to the log since the last snapshot, after alert compression.
     pub bytes: u64,
-    /// Bytes of log to keep after a snapshot, so that a peer needs no snapshot after a short
-    /// outage.
+    /// Bytes of log to retain after a snapshot, so that a peer can catch up from the log after a
+    /// short outage.
     pub bytes_kept: u64,
 }
 
@@ -64,7 +64,7 @@ impl Default for SnapshotTriggers {
     }
 }
 
-/// Invalid settings, or settings that contradict each other.
+/// Invalid or conflicting settings.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("invalid cluster configuration: {0}")]
 pub struct ClusterConfigError(String);
@@ -86,10 +86,10 @@ impl ClusterConfig {
 
     /// Validates the settings and converts them to an openraft configuration.
     pub fn build(&self) -> Result<openraft::Config, ClusterConfigError> {
-        if self.bootstrap && !self.members.contains_key(&self.node) {
+        if self.bootstrap && !self.members.contains_key(&self.member_id) {
             return Err(ClusterConfigError(format!(
-                "node {} is missing in cluster.members",
-                self.node
+                "member {} is not listed in cluster.members",
+                self.member_id
             )));
         }
 
@@ -121,9 +121,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn silence_before_an_election_lies_between_the_two_timeouts() {
+    fn effective_election_timeout_matches_config() {
         let mut config = ClusterConfig {
-            node: 1,
+            member_id: 1,
             data: PathBuf::new(),
             members: BTreeMap::from([(1, Member::default())]),
             bootstrap: true,
@@ -134,8 +134,8 @@ mod tests {
             checksum_interval: Duration::from_secs(300),
         };
 
-        // A follower of openraft waits for the lease, which is openraft's `election_timeout_max`,
-        // and then for a random timeout. The sum must span the configured 2,000 to 3,000 ms.
+        // An openraft follower waits for the lease (openraft's `election_timeout_max`) and then for
+        // a random timeout. The sum must span the configured range of 2s to 3s.
         let settings = config.build().unwrap();
         let lease = settings.election_timeout_max;
         assert_eq!(
@@ -146,12 +146,12 @@ mod tests {
             (2000, 3000)
         );
 
-        // A node that bootstraps the cluster must be one of its members.
-        config.node = 2;
+        // A bootstrapping member must be one of the initial members.
+        config.member_id = 2;
         let error = config.build().unwrap_err().to_string();
         assert_eq!(
             error,
-            "invalid cluster configuration: node 2 is missing in cluster.members"
+            "invalid cluster configuration: member 2 is not listed in cluster.members"
         );
     }
 }

@@ -1,4 +1,4 @@
-//! Watches openraft: publishes the current leader, triggers snapshots and reports fatal failures.
+//! Watches openraft to publish the current leader, trigger snapshots and report fatal failures.
 
 use std::error::Error;
 use std::sync::Arc;
@@ -8,7 +8,7 @@ use crate::cluster::config::SnapshotTriggers;
 use crate::cluster::status::Leadership;
 use crate::failure::{Failure, fail};
 use crate::log::LogStore;
-use crate::protocol::types::{NodeId, Raft, RaftMetrics};
+use crate::protocol::types::{MemberId, Raft, RaftMetrics};
 use crate::state_machine::SharedState;
 use metrics::Counter;
 use openraft::error::Fatal;
@@ -21,34 +21,34 @@ use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 use uuid::Uuid;
 
-/// Interval between checks whether a snapshot is due.
+/// How often to check whether a snapshot is due.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Pause before the completion of an interrupted membership change is retried.
-const RETRY_PAUSE: Duration = Duration::from_millis(200);
+/// Delay between attempts to complete an interrupted membership change.
+const RETRY_DELAY: Duration = Duration::from_millis(200);
 
-/// Pause between two purges, in which openraft can process other requests.
-const PURGE_PAUSE: Duration = Duration::from_millis(20);
+/// Delay between purges, so that openraft can process other requests.
+const PURGE_DELAY: Duration = Duration::from_millis(20);
 
-/// Watches the metrics of openraft.
+/// Watches openraft's metrics.
 pub(crate) struct LeadershipWatcher {
     pub(crate) raft: Raft,
     pub(crate) state: SharedState,
     pub(crate) failure: Arc<watch::Sender<Option<Failure>>>,
     pub(crate) leader_changes: Counter,
-    /// Receives the log index of the last membership change.
+    /// Publishes the log index of the last membership change.
     pub(crate) membership: watch::Sender<Option<u64>>,
     pub(crate) stop: CancellationToken,
 }
 
 impl LeadershipWatcher {
-    /// Starts the watcher and the snapshot scheduler. Both run until the node stops.
+    /// Starts the watcher and the snapshot scheduler. Both run until shutdown.
     pub(crate) fn start(
         self,
         log: LogStore,
         triggers: SnapshotTriggers,
     ) -> watch::Receiver<Leadership> {
-        let (leadership, leadership_seen) = watch::channel(Leadership::Nowhere);
+        let (leadership, leadership_rx) = watch::channel(Leadership::Unknown);
         let scheduler = SnapshotScheduler {
             raft: self.raft.clone(),
             log,
@@ -58,19 +58,19 @@ impl LeadershipWatcher {
         };
         tokio::spawn(scheduler.run(self.stop.clone()));
         tokio::spawn(self.run(leadership));
-        leadership_seen
+        leadership_rx
     }
 
     async fn run(self, leadership: watch::Sender<Leadership>) {
         let mut metrics = self.raft.metrics();
         let mut last_leader = None;
         loop {
-            let seen = metrics.borrow_and_update().clone();
-            if seen.current_leader.is_some() && seen.current_leader != last_leader {
-                last_leader = seen.current_leader;
+            let latest = metrics.borrow_and_update().clone();
+            if latest.current_leader.is_some() && latest.current_leader != last_leader {
+                last_leader = latest.current_leader;
                 self.leader_changes.increment(1);
             }
-            self.poll(&seen, &leadership);
+            self.poll(&latest, &leadership);
 
             let changed = tokio::select! {
                 changed = metrics.changed() => changed.is_ok(),
@@ -83,20 +83,20 @@ impl LeadershipWatcher {
         }
     }
 
-    /// Publishes a fatal error, the last change of membership and the current leader.
+    /// Publishes any fatal error, the latest membership change and the current leader.
     fn poll(&self, metrics: &RaftMetrics, leadership: &watch::Sender<Leadership>) {
         if let Err(fatal) = &metrics.running_state
             && !self.stop.is_cancelled()
         {
-            fail(&self.failure, &Failure::Broken(cause_of(fatal)));
+            fail(&self.failure, &Failure::Broken(root_cause(fatal)));
         }
 
         let changed_at = metrics.membership_config.log_id().map(|id| id.index);
         self.membership
-            .send_if_modified(|known| std::mem::replace(known, changed_at) != changed_at);
+            .send_if_modified(|previous| std::mem::replace(previous, changed_at) != changed_at);
 
         let current = match self.state.divergence.quarantine_reason() {
-            Some(_) => Leadership::Nowhere,
+            Some(_) => Leadership::Unknown,
             None => Leadership::new(metrics),
         };
         let changed = leadership.send_if_modified(|before| {
@@ -105,33 +105,40 @@ impl LeadershipWatcher {
             changed
         });
         if changed {
-            self.announce(metrics, current);
+            self.on_leader_change(metrics, current);
         }
     }
 
-    /// Logs a change of the leader. If this node is the new leader, it also initializes a new
-    /// cluster and completes an interrupted change of membership.
-    fn announce(&self, metrics: &RaftMetrics, leadership: Leadership) {
-        let node = metrics.id;
+    /// Logs a leader change. If this member is the new leader, also initializes a new cluster and
+    /// completes any interrupted membership change.
+    fn on_leader_change(&self, metrics: &RaftMetrics, leadership: Leadership) {
+        let local_id = metrics.id;
         match leadership {
-            Leadership::Here { term } => {
-                info!(node, term, "became leader");
+            Leadership::Local { term } => {
+                info!(member = local_id, term, "became leader");
                 self.init_cluster();
-                tokio::spawn(finish_change(self.raft.clone()));
+                tokio::spawn(finish_membership_change(self.raft.clone()));
             }
-            Leadership::Elsewhere {
-                node: leader,
+            Leadership::Remote {
+                member_id: leader,
                 member,
             } => {
-                info!(node, leader, term = metrics.current_term, address = %member.raft, "following leader");
+                info!(
+                    member = local_id,
+                    leader,
+                    term = metrics.current_term,
+                    address = %member.raft,
+                    "following leader"
+                );
             }
-            Leadership::Nowhere if self.stop.is_cancelled() => {}
-            Leadership::Nowhere => warn!(node, term = metrics.current_term, "no leader"),
+            Leadership::Unknown if self.stop.is_cancelled() => {}
+            Leadership::Unknown => {
+                warn!(member = local_id, term = metrics.current_term, "no leader")
+            }
         }
     }
 
-    /// Assigns an ID to a new cluster. A second `InitCluster` command has no effect, so a repeated
-    /// attempt is harmless.
+    /// Assigns an ID to a new cluster. `InitCluster` is idempotent, so retries are harmless.
     fn init_cluster(&self) {
         if self.state.read().state.cluster_id().is_some() {
             return;
@@ -142,24 +149,23 @@ impl LeadershipWatcher {
             let mut key = [0; 32];
             SystemRandom::new()
                 .fill(&mut key)
-                .expect("the system has randomness");
+                .expect("system RNG should be available");
             let link_key = LinkKey(key);
             let command = Command::InitCluster {
                 cluster_id: Uuid::new_v4(),
                 format: FORMAT,
                 link_key,
             };
-            let encoded = Encoded::new(FORMAT, &command).expect("two numbers can be encoded");
+            let encoded = Encoded::new(FORMAT, &command).expect("InitCluster should always encode");
             if let Err(error) = raft.client_write(encoded).await {
-                warn!(%error, "failed to commit the cluster ID, the next leader retries");
+                warn!(%error, "failed to commit the cluster ID; the next leader will retry");
             }
         });
     }
 }
 
-/// Returns the error of our log or state machine that made openraft stop, without the names of
-/// types.
-fn cause_of(fatal: &Fatal<NodeId>) -> String {
+/// Returns the log or state machine error that stopped openraft, with type names stripped.
+fn root_cause(fatal: &Fatal<MemberId>) -> String {
     let mut error: &(dyn Error + 'static) = fatal;
     loop {
         if let Some(cause) = error.downcast_ref::<AnyError>() {
@@ -173,23 +179,23 @@ fn cause_of(fatal: &Fatal<NodeId>) -> String {
 }
 
 /// Completes a membership change that the previous leader left in a joint configuration.
-pub(crate) async fn finish_change(raft: Raft) {
+pub(crate) async fn finish_membership_change(raft: Raft) {
     loop {
         let metrics = raft.metrics().borrow().clone();
         let membership = metrics.membership_config.membership().clone();
         let voter_sets = membership.get_joint_config();
-        let goal = voter_sets.last().cloned().unwrap_or_default();
+        let target_voters = voter_sets.last().cloned().unwrap_or_default();
         if voter_sets.len() < 2 || metrics.current_leader != Some(metrics.id) {
             return;
         }
 
-        info!(voters = ?goal, "completing the interrupted membership change");
+        info!(voters = ?target_voters, "completing the interrupted membership change");
         if let Err(error) = raft
-            .change_membership(ChangeMembers::ReplaceAllVoters(goal), false)
+            .change_membership(ChangeMembers::ReplaceAllVoters(target_voters), false)
             .await
         {
-            warn!(%error, "failed to complete the membership change, retrying");
-            tokio::time::sleep(RETRY_PAUSE).await;
+            warn!(%error, "failed to complete the membership change; retrying");
+            tokio::time::sleep(RETRY_DELAY).await;
         }
     }
 }
@@ -199,10 +205,9 @@ struct SnapshotScheduler {
     raft: Raft,
     log: LogStore,
     triggers: SnapshotTriggers,
-    /// Bytes appended to the log at the time of the last snapshot request.
+    /// Total bytes appended as of the last snapshot request.
     appended_at_request: u64,
-    /// Applied index at the time of the last snapshot request; `None` once that snapshot is
-    /// complete.
+    /// The applied index as of the last snapshot request. `None` once that snapshot completes.
     requested_index: Option<u64>,
 }
 
@@ -215,22 +220,22 @@ impl SnapshotScheduler {
                 _ = interval.tick() => {}
                 () = stop.cancelled() => break,
             }
-            if self.round().await.is_err() {
+            if self.tick().await.is_err() {
                 break;
             }
         }
     }
 
-    /// Purges the log after a finished snapshot, and requests the next snapshot once enough entries
-    /// or bytes have been added.
-    async fn round(&mut self) -> Result<(), openraft::error::Fatal<u64>> {
+    /// Purges the log after a snapshot completes, and requests the next snapshot once enough
+    /// entries or bytes have accumulated.
+    async fn tick(&mut self) -> Result<(), openraft::error::Fatal<u64>> {
         let metrics = self.raft.metrics().borrow().clone();
         let Some(applied) = metrics.last_applied.map(|id| id.index) else {
             return Ok(());
         };
         let snapshot_index = metrics.snapshot.map_or(0, |id| id.index);
 
-        // Once the requested snapshot is complete, the log before it is purged in small steps.
+        // Once the requested snapshot completes, purge the preceding entries in small steps.
         if self
             .requested_index
             .is_some_and(|index| snapshot_index >= index)
@@ -239,7 +244,7 @@ impl SnapshotScheduler {
             let bytes_kept = self.triggers.bytes_kept;
             for point in self.log.purge_points(bytes_kept, snapshot_index) {
                 self.raft.trigger().purge_log(point).await?;
-                tokio::time::sleep(PURGE_PAUSE).await;
+                tokio::time::sleep(PURGE_DELAY).await;
             }
         }
 
@@ -265,17 +270,17 @@ mod tests {
     use crate::LogError;
 
     #[test]
-    fn reason_of_a_stop_is_the_error_of_the_file() {
-        let full = DiskError::from(redb::Error::Io(std::io::ErrorKind::StorageFull.into()));
-        let text = format!("failed to write log: {full}");
+    fn root_cause_is_underlying_io_error() {
+        let disk_full = DiskError::from(redb::Error::Io(std::io::ErrorKind::StorageFull.into()));
+        let text = format!("failed to write log: {disk_full}");
         for error in [
             StorageIOError::write_logs(&std::io::Error::other(text.clone())),
             StorageIOError::write_vote(&LogError::Failed(text.clone())),
             StorageIOError::write_snapshot(None, AnyError::error(&text)),
         ] {
-            let reason = cause_of(&Fatal::StorageError(error.into()));
+            let reason = root_cause(&Fatal::StorageError(error.into()));
             assert_eq!(reason, "failed to write log: disk is full; free disk space");
         }
-        assert_eq!(cause_of(&Fatal::Panicked), "panicked");
+        assert_eq!(root_cause(&Fatal::Panicked), "panicked");
     }
 }

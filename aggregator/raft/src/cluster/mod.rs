@@ -1,4 +1,4 @@
-//! The handle through which other modules submit proposals, read the state and watch the cluster.
+//! The handle that other modules use to submit proposals, read the state and watch the cluster.
 
 pub(crate) mod config;
 mod elections;
@@ -37,27 +37,26 @@ use crate::log::LogStore;
 use crate::protocol::peer_info::{
     BackupRecord, ExporterClaim, FsyncTimes, MembershipStatus, PeerInfo, PeerInfoRequest,
 };
-use crate::protocol::proposal::{Admitted, ProposeError};
-use crate::protocol::types::{Member, NodeId, Raft, RaftMetrics};
+use crate::protocol::proposal::{AdmitResult, ProposeError};
+use crate::protocol::types::{Member, MemberId, Raft, RaftMetrics};
 use crate::state_machine::SharedState;
 use crate::transport::peers::Peers;
 use crate::transport::probe::{PeerStatus, PeerStatuses};
 
-/// Timeout of a proposal. Its result is unknown afterwards, because the entry may still be
-/// committed.
+/// Proposal timeout. After a timeout the result is unknown, because the entry may still commit.
 pub const PROPOSE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Maximum time that the response to a user action waits until this node has applied the change.
+/// How long a user action waits for this member to apply the change before responding.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Handle of this node to the cluster. Clones share the same state.
+/// This member's handle to the cluster. Clones share the same state.
 #[derive(Clone)]
 pub struct Cluster {
     pub(crate) inner: Arc<Inner>,
 }
 
 pub(crate) struct Inner {
-    pub(crate) node: NodeId,
+    pub(crate) member_id: MemberId,
     pub(crate) name: String,
     pub(crate) raft: Raft,
     pub(crate) log: LogStore,
@@ -70,55 +69,53 @@ pub(crate) struct Inner {
     proposals_failed: Counter,
     connected_agents: AtomicU64,
     /// Members from `cluster.members`.
-    pub(crate) founders: BTreeMap<NodeId, Member>,
-    /// Whether this node may bootstrap a cluster.
+    pub(crate) initial_members: BTreeMap<MemberId, Member>,
+    /// Whether this member may bootstrap a cluster.
     pub(crate) may_bootstrap: bool,
     pub(crate) peer_statuses: PeerStatuses,
-    /// Whether this node has verified its membership with the other members. Until then it rejects
-    /// Raft messages.
-    pub(crate) is_known: watch::Receiver<bool>,
+    /// Whether this member has verified its membership with its peers. Until then, it rejects Raft
+    /// messages.
+    pub(crate) membership_verified: watch::Receiver<bool>,
     leadership: watch::Receiver<Leadership>,
     membership: watch::Receiver<Option<u64>>,
     failure: watch::Receiver<Option<Failure>>,
-    /// Maximum time since the last quorum contact. After that, the leader rejects proposals.
+    /// The leader rejects proposals after this long without quorum contact.
     pub(crate) quorum_contact_max: Duration,
-    /// The interval between heartbeats, which is also the time limit of an append.
+    /// The heartbeat interval, which is also the append timeout.
     pub(crate) heartbeat: Duration,
-    /// The applied index while entries wait to be applied, and since when it has not changed.
+    /// While entries are waiting to be applied, the applied index and when it last changed.
     pub(crate) waiting_since: Mutex<Option<(Option<u64>, Instant)>>,
-    /// For each other member, the highest log index that this process has seen it apply.
-    pub(crate) applied_by_peers: Mutex<BTreeMap<NodeId, u64>>,
+    /// The highest applied index that this process has observed for each peer.
+    pub(crate) applied_by_peers: Mutex<BTreeMap<MemberId, u64>>,
     /// When the last message from a leader arrived.
     leader_contact: Mutex<Option<Instant>>,
-    /// State of the scheduled backups on this node; `None` without a schedule.
+    /// This member's scheduled backup status. `None` if no schedule is configured.
     pub(crate) backups: Mutex<Option<BackupRecord>>,
     components: Components,
     pub(crate) exporter: Mutex<Option<ExporterClaim>>,
-    /// Held during a membership change, because only one may be in progress.
-    pub(crate) changes: tokio::sync::Mutex<()>,
+    /// Serializes membership changes.
+    pub(crate) membership_lock: tokio::sync::Mutex<()>,
     /// Whether a leadership transfer is in progress, during which the leader rejects proposals.
-    pub(crate) resigning: AtomicBool,
+    pub(crate) transferring_leadership: AtomicBool,
     pub(crate) stop: CancellationToken,
 }
 
 impl Cluster {
-    /// Creates the handle for a running Raft instance and starts to watch it. Background tasks
+    /// Creates the handle for a running Raft instance and starts watching it. Background tasks
     /// report failures through the returned sender.
-    ///
-    /// `is_known` becomes true once this node has verified its membership with the other members.
     pub fn new(
         config: &ClusterConfig,
         credentials: &Credentials,
         raft: Raft,
         log: LogStore,
         peers: Peers,
-        is_known: watch::Receiver<bool>,
+        membership_verified: watch::Receiver<bool>,
     ) -> (Self, Arc<watch::Sender<Option<Failure>>>) {
         let stop = CancellationToken::new();
-        let (failure, failure_seen) = watch::channel(None);
+        let (failure, failure_rx) = watch::channel(None);
         let failure = Arc::new(failure);
-        let (membership, membership_seen) = watch::channel(None);
-        let state = peers.local_node.state.clone();
+        let (membership, membership_rx) = watch::channel(None);
+        let state = peers.local_member.state.clone();
 
         let watcher = LeadershipWatcher {
             raft: raft.clone(),
@@ -134,7 +131,7 @@ impl Cluster {
         let leadership = watcher.start(log.clone(), config.snapshot);
 
         let inner = Inner {
-            node: config.node,
+            member_id: config.member_id,
             name: credentials.identity().name().to_owned(),
             raft,
             log,
@@ -145,17 +142,17 @@ impl Cluster {
             data: config.data.clone(),
             disk_trend: Arc::default(),
             proposals_failed: counter!(
-                description: "Failed proposals of this leader.",
+                description: "Proposals that failed while this member was the leader.",
                 "tiercel_aggregator_raft_proposals_failed_total",
             ),
             connected_agents: AtomicU64::new(0),
-            founders: config.members.clone(),
+            initial_members: config.members.clone(),
             may_bootstrap: config.bootstrap,
             peer_statuses: PeerStatuses::default(),
-            is_known,
+            membership_verified,
             leadership,
-            membership: membership_seen,
-            failure: failure_seen,
+            membership: membership_rx,
+            failure: failure_rx,
             quorum_contact_max: config.lease(),
             heartbeat: config.heartbeat,
             waiting_since: Mutex::default(),
@@ -164,8 +161,8 @@ impl Cluster {
             backups: Mutex::default(),
             components: Components::default(),
             exporter: Mutex::default(),
-            changes: tokio::sync::Mutex::new(()),
-            resigning: AtomicBool::new(false),
+            membership_lock: tokio::sync::Mutex::new(()),
+            transferring_leadership: AtomicBool::new(false),
             stop,
         };
         let cluster = Self {
@@ -174,23 +171,23 @@ impl Cluster {
         (cluster, failure)
     }
 
-    pub fn node(&self) -> NodeId {
-        self.inner.node
+    pub fn member_id(&self) -> MemberId {
+        self.inner.member_id
     }
 
-    /// Returns the name in the certificate of this node.
+    /// Returns the name in this member's certificate.
     pub fn name(&self) -> &str {
         &self.inner.name
     }
 
-    /// Returns the current status of the cluster from the view of this node.
+    /// Returns this member's current view of the cluster.
     pub fn status(&self) -> ClusterStatus {
         let metrics = self.inner.raft.metrics().borrow().clone();
         let mut status = self.read(|state| ClusterStatus::new(&metrics, state));
 
-        // openraft remembers a leader even without contact, and across a restart. After the longest
-        // election timeout, another leader may have been elected, so the leader counts as unknown.
-        let since_contact = if status.leader == Some(status.node) {
+        // openraft keeps reporting a leader after losing contact, even across restarts. After the
+        // maximum election timeout there may be a new leader, so report it as unknown.
+        let since_contact = if status.leader == Some(status.member_id) {
             status.last_quorum_contact_ms.map(Duration::from_millis)
         } else {
             self.since_leader_contact()
@@ -202,27 +199,27 @@ impl Cluster {
         status
     }
 
-    /// Returns the result of the last probe of each other member.
-    pub fn peer_statuses(&self) -> BTreeMap<NodeId, PeerStatus> {
+    /// Returns the latest probe result for each peer.
+    pub fn peer_statuses(&self) -> BTreeMap<MemberId, PeerStatus> {
         self.inner.peer_statuses.lock().clone()
     }
 
-    /// Returns the number of agents that are connected to this node. Ingest updates it, and other
-    /// members request it.
+    /// Returns the number of agents connected to this member. The ingest service updates it, and
+    /// peers read it through probes.
     pub fn connected_agents(&self) -> &AtomicU64 {
         &self.inner.connected_agents
     }
 
-    /// Describes this node, and states whether the requesting node is a member.
+    /// Builds the response to a probe: this member's details and the requester's membership status.
     pub(crate) fn peer_info(&self, request: &PeerInfoRequest) -> PeerInfo {
         let metrics = self.inner.raft.metrics().borrow().clone();
         let members = metrics.membership_config.membership();
-        let (cluster, membership_status) = self.membership_of(request, members);
+        let (cluster, membership_status) = self.requester_membership(request, members);
         let divergence = &self.inner.state.divergence;
         self.update_raft_components();
 
         PeerInfo {
-            node: self.inner.node,
+            member_id: self.inner.member_id,
             name: self.inner.name.clone(),
             disk: self.inner.log.disk(),
             cluster,
@@ -230,24 +227,24 @@ impl Cluster {
             format: FORMAT,
             membership_status,
             has_members: members.nodes().next().is_some(),
-            founders: self
+            initial_members: self
                 .inner
-                .founders
+                .initial_members
                 .iter()
                 .map(|(id, member)| (*id, member.raft.clone()))
                 .collect(),
             time: wall_clock(),
-            certificate_ends_at: self.inner.credentials.not_after().into(),
+            certificate_expires_at: self.inner.credentials.not_after().into(),
             applied_index: metrics.last_applied.map(|id| id.index),
             last_log_index: metrics.last_log_index,
-            requester_had_index: self.index_stored_by(request.node, &metrics),
+            requester_stored_index: self.index_stored_by(request.member_id, &metrics),
             since_leader_contact: self.since_leader_contact(),
-            fsync: FsyncTimes::from(&self.inner.log.writes()),
+            fsync: FsyncTimes::from(&self.inner.log.write_stats()),
             disk_trend: self.inner.disk_trend.hours(),
             agents: Some(self.connected_agents().load(Ordering::Relaxed)),
             checksums: divergence.checksums(),
             quarantine: divergence.quarantine_reason().map(str::to_owned),
-            backups: self.own_backups(),
+            backups: self.local_backup_record(),
             components: self.components().all(),
             missing_alerts: request
                 .with_history
@@ -256,98 +253,104 @@ impl Cluster {
         }
     }
 
-    /// Returns the highest index of a committed entry that another member is known to have stored.
-    fn index_stored_by(&self, node: NodeId, metrics: &RaftMetrics) -> Option<u64> {
+    /// Returns the highest committed index that a peer is known to have stored.
+    fn index_stored_by(&self, peer_id: MemberId, metrics: &RaftMetrics) -> Option<u64> {
         let applied = self.inner.applied_by_peers.lock();
 
-        // Only a leader knows what it has replicated. Entries that are not committed yet may be
-        // removed again.
+        // Only the leader tracks replication. Uncommitted entries don't count, since they may be
+        // truncated.
         let replication = metrics.replication.as_ref();
-        let replicated = replication.and_then(|members| *members.get(&node)?);
+        let replicated = replication.and_then(|members| *members.get(&peer_id)?);
         let committed = replicated.min(metrics.last_applied).map(|id| id.index);
-        applied.get(&node).copied().max(committed)
+        applied.get(&peer_id).copied().max(committed)
     }
 
-    /// Returns the ID of this cluster, and whether the requesting node is one of its `members`.
-    fn membership_of(
+    /// Returns the cluster ID and the requester's membership status.
+    fn requester_membership(
         &self,
         request: &PeerInfoRequest,
-        members: &openraft::Membership<NodeId, Member>,
+        members: &openraft::Membership<MemberId, Member>,
     ) -> (Option<Uuid>, MembershipStatus) {
         self.read(|state| {
             let cluster = state.cluster_id();
-            // The state of a quarantined node may be wrong, so it must not exclude other nodes.
-            // `Stranger` is a status that does not make the requester stop.
+            // A quarantined member's state may be wrong, so it must not exclude others. `Unknown`
+            // doesn't cause the requester to shut down.
             if self.quarantine_reason().is_some() {
-                return (cluster, MembershipStatus::Stranger);
+                return (cluster, MembershipStatus::Unknown);
             }
 
             let membership = state.membership();
-            let status = match (members.get_node(&request.node), request.cluster, cluster) {
-                // Our cluster was restored or recovered from the cluster of the requester.
-                (_, Some(theirs), _) if membership.continues(theirs) => {
+            let status = match (
+                members.get_node(&request.member_id),
+                request.cluster,
+                cluster,
+            ) {
+                // Our cluster was restored or recovered from the requester's.
+                (_, Some(theirs), _) if membership.descends_from(theirs) => {
                     MembershipStatus::Superseded
                 }
-                (_, Some(theirs), Some(ours)) if theirs != ours => MembershipStatus::Foreign,
+                (_, Some(theirs), Some(ours)) if theirs != ours => MembershipStatus::OtherCluster,
                 (Some(member), _, _) if member.disk == request.disk => MembershipStatus::Member,
-                (Some(_), _, _) => MembershipStatus::OtherDisk,
-                (None, _, _) if membership.has_left(request.node) => MembershipStatus::Departed,
-                (None, _, _) => MembershipStatus::Stranger,
+                (Some(_), _, _) => MembershipStatus::DiskMismatch,
+                (None, _, _) if membership.was_removed(request.member_id) => {
+                    MembershipStatus::Removed
+                }
+                (None, _, _) => MembershipStatus::Unknown,
             };
             (cluster, status)
         })
     }
 
-    /// Returns the replicated counters as of the last entry applied on this node.
+    /// Returns the replicated counters as of the last entry applied on this member.
     pub fn counters(&self) -> Counters {
         self.read(|state| state.counters().clone())
     }
 
-    /// Reads the state. No entries are applied meanwhile, so `read_state` must be short.
+    /// Reads the state. This blocks entries from being applied, so `read_state` must be quick.
     pub fn read<T>(&self, read_state: impl FnOnce(&State) -> T) -> T {
         read_state(&self.inner.state.read().state)
     }
 
-    /// Returns a channel with the current leader, updated on each change.
+    /// Returns a watch channel for the current leader.
     pub fn leadership(&self) -> watch::Receiver<Leadership> {
         self.inner.leadership.clone()
     }
 
-    /// Returns a channel with the log index of the last membership change, updated on each change.
+    /// Returns a watch channel for the log index of the last membership change.
     pub fn membership(&self) -> watch::Receiver<Option<u64>> {
         self.inner.membership.clone()
     }
 
-    /// Returns a channel that changes whenever new notifications may be pending.
+    /// Returns a watch channel that fires whenever new notifications may be pending.
     pub fn notifications_pending(&self) -> watch::Receiver<u64> {
         self.inner.state.notifications_pending()
     }
 
-    /// Returns a channel with the number of the current version of the shared configuration.
+    /// Returns a watch channel for the shared configuration version.
     pub fn config_version(&self) -> watch::Receiver<u64> {
         self.inner.state.config_version()
     }
 
-    /// Returns a channel that changes whenever certificates are revoked.
+    /// Returns a watch channel that fires whenever certificates are revoked.
     pub fn revocations_version(&self) -> watch::Receiver<u64> {
         self.inner.state.revocations_version()
     }
 
-    /// Returns why this node is quarantined: its state differs from that of a majority of the
-    /// voters. `None` if it is not quarantined.
+    /// Returns the reason if this member is quarantined, meaning that its state has diverged from
+    /// the majority's.
     pub fn quarantine_reason(&self) -> Option<&str> {
         self.inner.state.divergence.quarantine_reason()
     }
 
-    /// Returns the current term if this node is the leader, has recent contact with a quorum and
-    /// accepts proposals.
-    pub fn leads(&self) -> Result<u64, ProposeError> {
+    /// Returns the current term if this member is the leader, has had recent quorum contact and is
+    /// accepting proposals.
+    pub fn ensure_leader(&self) -> Result<u64, ProposeError> {
         if self.quarantine_reason().is_some() {
             return Err(ProposeError::NotLeader { leader: None });
         }
 
-        // If the task of openraft has panicked or was cancelled, its last metrics may still show a
-        // healthy leader. Each proposal would then fail at once, and be repeated without a pause.
+        // If the openraft task panicked or was canceled, its stale metrics may still show a healthy
+        // leader. Proposals would then fail immediately and be retried in a busy loop.
         let metrics = self.inner.raft.metrics();
         let is_task_gone = metrics.has_changed().is_err();
         if is_task_gone {
@@ -361,16 +364,18 @@ impl Cluster {
         }
 
         match Leadership::new(&metrics) {
-            Leadership::Here { .. } if self.inner.resigning.load(Ordering::Relaxed) => {
+            Leadership::Local { .. }
+                if self.inner.transferring_leadership.load(Ordering::Relaxed) =>
+            {
                 Err(ProposeError::NotLeader { leader: None })
             }
             // A cluster without an ID has not applied `InitCluster` yet. That command sets the
             // format of the log, so it must come first: a newer release would apply earlier
             // commands differently.
-            Leadership::Here { .. } if self.read(|state| state.cluster_id().is_none()) => {
+            Leadership::Local { .. } if self.read(|state| state.cluster_id().is_none()) => {
                 Err(ProposeError::NotLeader { leader: None })
             }
-            Leadership::Here { term } => match metrics.millis_since_quorum_ack {
+            Leadership::Local { term } => match metrics.millis_since_quorum_ack {
                 Some(last_contact_ms)
                     if u128::from(last_contact_ms) <= self.inner.quorum_contact_max.as_millis() =>
                 {
@@ -380,72 +385,71 @@ impl Cluster {
                     last_contact_ms: elapsed_ms.unwrap_or_default(),
                 }),
             },
-            Leadership::Elsewhere { node, member } => Err(ProposeError::NotLeader {
-                leader: Some((node, member)),
+            Leadership::Remote { member_id, member } => Err(ProposeError::NotLeader {
+                leader: Some((member_id, member)),
             }),
-            Leadership::Nowhere => Err(ProposeError::NotLeader { leader: None }),
+            Leadership::Unknown => Err(ProposeError::NotLeader { leader: None }),
         }
     }
 
-    /// Proposes a command as the leader. Returns its log index and reply after this node has
+    /// Proposes a command as the leader. Returns its log index and reply once this member has
     /// applied it.
     pub async fn propose(&self, command: Command) -> Result<(u64, Reply), ProposeError> {
-        self.leads()?;
-        let local_node = &self.inner.peers.local_node;
-        let encoded = local_node.encode_command(&command).map_err(|error| {
-            error!(%error, %command, "failed to encode command, proposal dropped");
+        self.ensure_leader()?;
+        let local_member = &self.inner.peers.local_member;
+        let encoded = local_member.encode_command(&command).map_err(|error| {
+            error!(%error, %command, "failed to encode command; dropping proposal");
             ProposeError::Busy
         })?;
 
         let write = self.inner.raft.client_write(encoded);
-        let written = match tokio::time::timeout(PROPOSE_TIMEOUT, write).await {
+        let result = match tokio::time::timeout(PROPOSE_TIMEOUT, write).await {
             Ok(Ok(response)) => Ok((response.log_id.index, response.data)),
             Ok(Err(RaftError::APIError(ClientWriteError::ForwardToLeader(forward)))) => {
                 Err(ProposeError::NotLeader {
                     leader: forward.leader_id.zip(forward.leader_node),
                 })
             }
-            // openraft returns this error only for membership changes, and a command is not a
-            // membership change.
+            // Shouldn't happen: openraft returns this error only for membership changes.
             Ok(Err(RaftError::APIError(ClientWriteError::ChangeMembershipError(_)))) => {
                 Err(ProposeError::Unknown)
             }
-            // After a fatal error or the timeout, the command may still have been committed.
+            // After a fatal error or timeout, the command may still have been committed.
             Ok(Err(RaftError::Fatal(_))) | Err(_) => Err(ProposeError::Unknown),
         };
 
-        if written.is_err() {
+        if result.is_err() {
             self.inner.proposals_failed.increment(1);
         }
-        written
+        result
     }
 
-    /// Forwards batches of alerts to the leader and waits for its reply. The wait ends early if
-    /// another leader is elected: an old leader that has lost power does not close its connections,
-    /// so the request would otherwise hang until its timeout.
+    /// Forwards alert batches to the leader and waits for its reply. Returns early if a new leader
+    /// is elected: a leader that loses power doesn't close its connections, so the request would
+    /// otherwise hang until it times out.
     pub async fn forward_batches(
         &self,
-        leader: (NodeId, Member),
+        leader: (MemberId, Member),
         batches: Vec<Batch>,
-    ) -> Result<Admitted, ProposeError> {
-        let node = leader.0;
+    ) -> Result<AdmitResult, ProposeError> {
+        let leader_id = leader.0;
         let mut metrics = self.inner.raft.server_metrics();
-        let replaced = metrics.wait_for(|metrics| {
+        let leader_changed = metrics.wait_for(|metrics| {
             metrics
                 .current_leader
-                .is_some_and(|current| current != node)
+                .is_some_and(|current| current != leader_id)
         });
         tokio::select! {
             biased;
             result = self.inner.peers.forward_batches(leader, batches, PROPOSE_TIMEOUT) => result,
-            _ = replaced => Err(ProposeError::Unknown),
+            _ = leader_changed => Err(ProposeError::Unknown),
         }
     }
 
     /// Forwards agent heartbeats to the leader.
     pub async fn forward_heartbeats(
         &self,
-        leader: (NodeId, Member),
+        leader: (MemberId, Member),
         heartbeats: &[HeartbeatReport],
     ) -> Result<(), ProposeError> {
         self.inner
@@ -454,21 +458,22 @@ impl Cluster {
             .await
     }
 
-    /// Submits a user action, through the leader if that is another node. Waits for a short time
-    /// until this node has applied the change too.
+    /// Submits a user action, forwarding it to the leader if necessary. Waits briefly for this
+    /// member to apply the change too.
     ///
-    /// The outer error means that the action could not be committed, or that this is unknown. The
-    /// inner error means that the state has rejected it.
+    /// The outer error means that the action wasn't committed or its outcome is unknown. The inner
+    /// error means that the state machine rejected it.
     pub async fn apply_user_action(
         &self,
         author: Author,
         action: UserAction,
     ) -> Result<Result<(), UserActionError>, ProposeError> {
-        let leader = match self.leads() {
+        let leader = match self.ensure_leader() {
             Err(ProposeError::NotLeader {
                 leader: Some(leader),
             }) => leader,
-            // No other leader is known. If this node cannot lead either, the call says why.
+            // There is no other known leader. If this member can't lead either, the call returns
+            // the reason.
             Ok(_) | Err(_) => {
                 return self
                     .apply_user_action_as_leader(author, action)
@@ -483,13 +488,12 @@ impl Cluster {
             .user_action(leader, &(author, action), PROPOSE_TIMEOUT)
             .await?;
 
-        // The text "order" only names this wait in the messages of openraft.
-        let waiting = self.inner.raft.wait(Some(CATCH_UP_TIMEOUT));
-        if let Err(error) = waiting
-            .applied_index_at_least(Some(log_index), "order")
+        let wait = self.inner.raft.wait(Some(CATCH_UP_TIMEOUT));
+        if let Err(error) = wait
+            .applied_index_at_least(Some(log_index), "apply user action")
             .await
         {
-            tracing::debug!(%error, "responded before this node applied the change");
+            tracing::debug!(%error, "responding before this member has applied the change");
         }
         Ok(result)
     }
@@ -516,36 +520,37 @@ impl Cluster {
         }
     }
 
-    /// Returns the components of this node. Other members receive their states when they probe this
-    /// node.
+    /// Returns this member's components. Peers get their status through probes.
     pub fn components(&self) -> &Components {
         &self.inner.components
     }
 
-    /// Updates the state of the scheduled backups on this node. Other members receive it when they
-    /// probe this node.
-    pub fn note_backups(&self, record: BackupRecord) {
+    /// Updates this member's scheduled backup status. Peers get it through probes.
+    pub fn set_backup_record(&self, record: BackupRecord) {
         *self.inner.backups.lock() = Some(record);
     }
 
-    /// Returns the state of the scheduled backups on this node; `None` without a schedule.
-    pub(crate) fn own_backups(&self) -> Option<BackupRecord> {
+    /// Returns this member's scheduled backup status, or `None` if no schedule is configured.
+    pub(crate) fn local_backup_record(&self) -> Option<BackupRecord> {
         self.inner.backups.lock().clone()
     }
 
-    /// Returns the state of the scheduled backups on all reachable nodes that have a schedule.
-    pub fn backup_records(&self) -> BTreeMap<NodeId, BackupRecord> {
-        let of_peers = self
+    /// Returns the backup status of every reachable member that has a backup schedule.
+    pub fn backup_records(&self) -> BTreeMap<MemberId, BackupRecord> {
+        let peer_records = self
             .peer_statuses()
             .into_iter()
-            .filter_map(|(node, status)| Some((node, status.response.ok()?.backups?)));
-        of_peers
-            .chain(self.own_backups().map(|record| (self.node(), record)))
+            .filter_map(|(member_id, status)| Some((member_id, status.response.ok()?.backups?)));
+        peer_records
+            .chain(
+                self.local_backup_record()
+                    .map(|record| (self.member_id(), record)),
+            )
             .collect()
     }
 
-    /// Waits for a failure after which this node must not take part in the cluster. The process
-    /// must then exit.
+    /// Waits for a fatal failure, after which this member must stop participating in the cluster
+    /// and the process must exit.
     pub async fn failed(&self) -> Failure {
         let mut failure = self.inner.failure.clone();
         match failure.wait_for(Option::is_some).await {
@@ -554,7 +559,7 @@ impl Cluster {
         }
     }
 
-    /// Stops openraft, then writes pending changes and closes the log.
+    /// Stops openraft, then flushes and closes the log.
     pub async fn stop(&self) {
         self.inner.stop.cancel();
         if let Err(error) = self.inner.raft.shutdown().await {
@@ -563,7 +568,7 @@ impl Cluster {
         if let Err(error) = self.inner.log.close().await {
             error!(%error, "failed to close log");
         }
-        info!(node = self.inner.node, "stopped");
+        info!(member = self.inner.member_id, "stopped");
     }
 }
 
@@ -571,7 +576,7 @@ impl std::fmt::Debug for Cluster {
     fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         formatter
             .debug_struct("Cluster")
-            .field("node", &self.inner.node)
+            .field("member", &self.inner.member_id)
             .finish_non_exhaustive()
     }
 }

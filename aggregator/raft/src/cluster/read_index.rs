@@ -1,4 +1,5 @@
-//! Linearizable reads on any node: a read sees all entries that were committed before it started.
+//! Linearizable reads. On any member, a read sees every entry that was committed before the read
+//! started.
 
 use std::time::{Duration, Instant};
 
@@ -8,7 +9,7 @@ use crate::protocol::proposal::ProposeError;
 use crate::protocol::types::LogId;
 use openraft::error::{CheckIsLeaderError, RaftError};
 
-/// Timeout for the confirmation by a quorum, and for this node to catch up.
+/// How long to wait for quorum confirmation and for this member to catch up.
 const READ_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Timeout for writing a snapshot.
@@ -16,14 +17,13 @@ const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(30);
 
 const POLL_INTERVAL: Duration = Duration::from_millis(2);
 
-/// Pause before the next attempt if a quorum did not respond in time.
-const QUORUM_PAUSE: Duration = Duration::from_millis(100);
+const QUORUM_RETRY_DELAY: Duration = Duration::from_millis(100);
 
 impl Cluster {
-    /// Waits until this node has applied all entries that were committed at the time of the call.
+    /// Waits until this member has applied every entry committed before the call.
     pub async fn catch_up(&self) -> Result<(), OperationError> {
-        let since = Instant::now();
-        let index = match self.leads() {
+        let started_at = Instant::now();
+        let index = match self.ensure_leader() {
             Ok(_) => self.read_index().await?,
             Err(ProposeError::NotLeader {
                 leader: Some(leader),
@@ -32,9 +32,9 @@ impl Cluster {
         };
 
         while self.status().applied_index.unwrap_or_default() < index {
-            if since.elapsed() > READ_TIMEOUT {
+            if started_at.elapsed() > READ_TIMEOUT {
                 return Err(OperationError::Unavailable {
-                    reason: "this node is too far behind the leader; retry, or ask another member"
+                    reason: "this member is too far behind the leader; retry or use another member"
                         .to_owned(),
                 });
             }
@@ -43,10 +43,9 @@ impl Cluster {
         Ok(())
     }
 
-    /// Writes a snapshot of the applied state on this node. Returns the log index of the last entry
-    /// in it.
+    /// Snapshots this member's applied state. Returns the index of the last entry in the snapshot.
     pub async fn snapshot(&self) -> Result<u64, OperationError> {
-        let since = Instant::now();
+        let started_at = Instant::now();
         let applied = self.status().applied_index.unwrap_or_default();
         let unavailable = |reason: &str| OperationError::Unavailable {
             reason: reason.to_owned(),
@@ -56,14 +55,15 @@ impl Cluster {
             .trigger()
             .snapshot()
             .await
-            .map_err(|_| unavailable("the node is stopping"))?;
+            .map_err(|_| unavailable("this member is shutting down"))?;
 
         loop {
             match self.status().snapshot_index {
                 Some(index) if index >= applied => return Ok(index),
-                Some(_) | None if since.elapsed() > SNAPSHOT_TIMEOUT => {
+                Some(_) | None if started_at.elapsed() > SNAPSHOT_TIMEOUT => {
                     return Err(unavailable(
-                        "the snapshot is not finished yet; `tiercelctl cluster status` shows its index",
+                        "the snapshot is still in progress; run `tiercelctl cluster status` to \
+                         check its index",
                     ));
                 }
                 Some(_) | None => tokio::time::sleep(POLL_INTERVAL).await,
@@ -71,37 +71,36 @@ impl Cluster {
         }
     }
 
-    /// Returns the log index of the last committed entry, after a quorum has confirmed that this
-    /// node is the leader.
+    /// Returns the commit index once a quorum has confirmed that this member is the leader.
     pub async fn read_index(&self) -> Result<u64, OperationError> {
         let unavailable = |reason: String| OperationError::Unavailable { reason };
-        let confirmed = async {
+        let confirm = async {
             loop {
-                self.leads()?;
+                self.ensure_leader()?;
                 match self.inner.raft.ensure_linearizable().await {
                     Ok(log_id) => {
                         return Ok(log_id.map_or(0, |id| self.read_index_after_restart(id)));
                     }
-                    // openraft waits for each peer for one heartbeat interval only, and a busy peer
-                    // may need longer.
+                    // openraft waits only one heartbeat interval for each peer, and a busy peer may
+                    // need longer.
                     Err(RaftError::APIError(CheckIsLeaderError::QuorumNotEnough(_))) => {
-                        tokio::time::sleep(QUORUM_PAUSE).await;
+                        tokio::time::sleep(QUORUM_RETRY_DELAY).await;
                     }
                     Err(error) => return Err(unavailable(error.to_string())),
                 }
             }
         };
 
-        let in_time = tokio::time::timeout(READ_TIMEOUT, confirmed).await;
-        in_time.unwrap_or_else(|_| Err(unavailable("no quorum responded in time".to_owned())))
+        let result = tokio::time::timeout(READ_TIMEOUT, confirm).await;
+        result.unwrap_or_else(|_| Err(unavailable("timed out waiting for a quorum".to_owned())))
     }
 
-    /// Returns the index up to which a read must wait, given the committed entry that openraft
+    /// Returns the index that a read must wait for, given the committed entry that openraft
     /// reports.
     ///
-    /// A leader that restarts within its term may load an outdated commit index from disk, lower
-    /// than the one that it has already announced. To be safe, a read also waits for all entries of
-    /// that term that the log had at startup.
+    /// A leader that restarts within its term may load a stale commit index from disk, lower than
+    /// one it already announced. To be safe, reads also wait for every entry from that term that
+    /// was in the log at startup.
     fn read_index_after_restart(&self, committed: LogId) -> u64 {
         let last = self
             .inner

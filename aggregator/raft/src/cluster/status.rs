@@ -1,27 +1,27 @@
-//! Status of the cluster, for operators and other modules.
+//! Cluster status, for operators and other modules.
 
-use crate::protocol::types::{Member, NodeId, RaftMetrics};
+use crate::protocol::types::{Member, MemberId, RaftMetrics};
 use openraft::ServerState;
 use tiercel_state::{JoiningMember, State};
 use uuid::Uuid;
 
-/// Role of a node in the cluster.
+/// A member's Raft role.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, strum::IntoStaticStr)]
 #[strum(serialize_all = "snake_case")]
 pub enum Role {
     /// Appends new entries to the log and replicates them.
     Leader,
-    /// Replicates the log of the leader and has a vote.
+    /// Replicates the leader's log and can vote.
     Follower,
     /// Requests votes in an election.
     Candidate,
-    /// Replicates the log of the leader without a vote.
+    /// Replicates the leader's log but can't vote.
     Learner,
     Stopping,
 }
 
 impl Role {
-    /// Returns the name for the API, logs and metrics.
+    /// Returns the name used in the API, logs and metrics.
     pub fn name(self) -> &'static str {
         self.into()
     }
@@ -39,74 +39,73 @@ impl From<ServerState> for Role {
     }
 }
 
-/// The current leader from the view of this node.
+/// This member's view of the current leader.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Leadership {
-    /// This node is the leader.
-    Here { term: u64 },
-    /// Another node is the leader.
-    Elsewhere {
-        /// ID of the leader.
-        node: NodeId,
-        /// Name and addresses of the leader.
+    /// This member is the leader.
+    Local { term: u64 },
+    /// Another member is the leader.
+    Remote {
+        /// The leader's ID.
+        member_id: MemberId,
+        /// The leader's name and addresses.
         member: Member,
     },
     /// No leader is known.
-    Nowhere,
+    Unknown,
 }
 
-/// Status of the cluster from the view of this node.
+/// This member's view of the cluster.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ClusterStatus {
-    pub node: NodeId,
-    /// ID of the cluster; `None` until the first leader has assigned it.
+    pub member_id: MemberId,
+    /// The cluster ID. `None` until the first leader assigns it.
     pub cluster_id: Option<Uuid>,
     pub role: Role,
     pub term: u64,
-    /// ID of the leader, if known.
-    pub leader: Option<NodeId>,
-    /// Log index of the last entry on this node.
+    /// The leader's ID, if known.
+    pub leader: Option<MemberId>,
+    /// Index of the last entry in this member's log.
     pub last_log_index: Option<u64>,
-    /// Log index of the last entry applied on this node.
+    /// Index of the last entry that this member applied.
     pub applied_index: Option<u64>,
-    /// Log index of the last entry in the newest snapshot.
+    /// Index of the last entry in the latest snapshot.
     pub snapshot_index: Option<u64>,
-    /// Log index of the last purged entry.
+    /// Index of the last purged entry.
     pub purged_index: Option<u64>,
-    /// Milliseconds since the last quorum contact; `None` if this node is not the leader.
+    /// Milliseconds since the last quorum contact. `None` unless this member is the leader.
     pub last_quorum_contact_ms: Option<u64>,
     /// Voters and learners.
     pub members: Vec<MemberStatus>,
-    /// Nodes that were admitted with a join token and have not joined yet.
-    pub joining: Vec<(NodeId, Member)>,
+    /// Members that were issued a join token but haven't joined yet.
+    pub joining: Vec<(MemberId, Member)>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct MemberStatus {
-    pub node: NodeId,
-    /// Name and addresses of the member.
+    pub member_id: MemberId,
+    /// The member's name and addresses.
     pub member: Member,
     pub is_voter: bool,
-    /// Log index of the last entry known to be replicated to the member; `None` if this node is not
-    /// the leader.
+    /// Index of the last entry known to be replicated to the member. Available only on the leader.
     pub match_index: Option<u64>,
 }
 
 impl ClusterStatus {
-    /// Combines the metrics of openraft with the cluster ID and the joining members from the
-    /// replicated state.
+    /// Combines openraft's metrics with the cluster ID and joining members from the replicated
+    /// state.
     pub(crate) fn new(metrics: &RaftMetrics, state: &State) -> Self {
         let membership = metrics.membership_config.membership();
         let voters: Vec<_> = membership.voter_ids().collect();
-        let members = membership.nodes().map(|(node, member)| MemberStatus {
-            node: *node,
+        let members = membership.nodes().map(|(member_id, member)| MemberStatus {
+            member_id: *member_id,
             member: member.clone(),
-            is_voter: voters.contains(node),
-            match_index: match_index(metrics, *node),
+            is_voter: voters.contains(member_id),
+            match_index: match_index(metrics, *member_id),
         });
 
         Self {
-            node: metrics.id,
+            member_id: metrics.id,
             cluster_id: state.cluster_id(),
             role: metrics.state.into(),
             term: metrics.current_term,
@@ -120,15 +119,15 @@ impl ClusterStatus {
             joining: state
                 .membership()
                 .joining()
-                .map(|(node, joining_member)| (node, joining_member.into()))
+                .map(|(member_id, joining_member)| (member_id, joining_member.into()))
                 .collect(),
         }
     }
 }
 
-/// Returns the index of the last entry that is replicated to `node`. Only the leader knows it.
-fn match_index(metrics: &RaftMetrics, node: NodeId) -> Option<u64> {
-    let matched = metrics.replication.as_ref()?.get(&node)?;
+/// Returns the index of the last entry replicated to `member_id`. Only the leader tracks this.
+fn match_index(metrics: &RaftMetrics, member_id: MemberId) -> Option<u64> {
+    let matched = metrics.replication.as_ref()?.get(&member_id)?;
     matched.map(|log_id| log_id.index)
 }
 
@@ -142,24 +141,24 @@ impl From<&JoiningMember> for Member {
 }
 
 impl Leadership {
-    /// Reads the leader from the metrics of openraft. A leader that restarts believes that it still
-    /// leads until it learns of a newer term, so it only counts after a quorum has responded.
+    /// Derives the leader from openraft's metrics. A restarted leader assumes it is still the
+    /// leader until it sees a newer term, so it isn't reported until a quorum has responded.
     pub(crate) fn new(metrics: &RaftMetrics) -> Self {
         let is_confirmed =
             metrics.state == ServerState::Leader && metrics.millis_since_quorum_ack.is_some();
         match metrics.current_leader {
-            Some(leader) if leader == metrics.id && is_confirmed => Self::Here {
+            Some(leader) if leader == metrics.id && is_confirmed => Self::Local {
                 term: metrics.current_term,
             },
             Some(leader) if leader != metrics.id => metrics
                 .membership_config
                 .membership()
                 .get_node(&leader)
-                .map_or(Self::Nowhere, |member| Self::Elsewhere {
-                    node: leader,
+                .map_or(Self::Unknown, |member| Self::Remote {
+                    member_id: leader,
                     member: member.clone(),
                 }),
-            Some(_) | None => Self::Nowhere,
+            Some(_) | None => Self::Unknown,
         }
     }
 }

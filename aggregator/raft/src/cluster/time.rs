@@ -1,4 +1,4 @@
-//! Reads the wall clocks of the members, and keeps the cluster's [time](crate::clock) by them.
+//! Keeps [cluster time](crate::clock) in sync with the members' wall clocks.
 
 use std::collections::BTreeMap;
 use std::time::Instant;
@@ -8,22 +8,20 @@ use tiercel_state::{State, UnixMillis};
 
 use crate::clock::{Clock, STEP_MS_MAX, wall_clock};
 use crate::cluster::Cluster;
-use crate::protocol::types::NodeId;
-use crate::transport::probe::{PeerStatus, others, probe_peers};
+use crate::protocol::types::MemberId;
+use crate::transport::probe::{PeerStatus, other_members, probe_peers};
 
 impl Cluster {
-    /// Returns the cluster's time, for new commands and for comparisons with times in the state.
-    /// Reads the state, so it must not be called within [`Self::read`].
+    /// Returns the current cluster time, for stamping commands and comparing with timestamps in the
+    /// state. Locks the state, so it must not be called inside [`Self::read`].
     pub fn now(&self) -> UnixMillis {
         let log = self.read(State::now);
         self.clock().now(wall_clock(), log, Instant::now())
     }
 
-    /// Returns the time by which the age of things is judged before they are deleted; see
-    /// [`State::expiry_time`].
+    /// Returns the time that retention uses to decide what has expired. See [`State::expiry_time`].
     pub fn expiry_time(&self) -> UnixMillis {
-        // A new member has no time in its state against which its clock could be checked, so it
-        // deletes nothing yet.
+        // A new member's state has no timestamp to check its clock against, so nothing expires yet.
         if self.read(State::now) == UnixMillis::default() {
             return UnixMillis::default();
         }
@@ -32,9 +30,9 @@ impl Cluster {
         self.read(|state| state.expiry_time(now))
     }
 
-    /// Returns whether the leader may confirm a jump of the cluster's time: the jump has been held
-    /// for a day, and the clocks of a majority are not behind the cluster's time by more than
-    /// `STEP_MS_MAX`. If the clocks were set back meanwhile, the jump was wrong.
+    /// Returns whether the leader may confirm a cluster time jump. The jump must have been held for
+    /// a day, and the majority's clocks must be no more than `STEP_MS_MAX` behind cluster time. If
+    /// they were set back in the meantime, the jump was spurious.
     pub fn may_confirm_jump(&self) -> bool {
         let now = self.now();
         let jump = self.read(|state| state.time_jump(now));
@@ -43,46 +41,46 @@ impl Cluster {
             && now.since_ms(self.wall_time()) <= STEP_MS_MAX
     }
 
-    /// Returns what the wall clocks of a majority show. It differs from [`Self::now`] for some minutes
-    /// after they have jumped. Certificates need it, because peers check them by their wall clocks.
+    /// Returns the majority's wall clock time, which differs from [`Self::now`] for a few minutes
+    /// after a jump. Use it for certificates, since peers validate them against their wall clocks.
     pub fn wall_time(&self) -> UnixMillis {
-        let of_majority = self.clock().wall_time(Instant::now());
-        of_majority.unwrap_or_else(wall_clock)
+        let majority_time = self.clock().wall_time(Instant::now());
+        majority_time.unwrap_or_else(wall_clock)
     }
 
-    /// Probes the other members, and then returns [`Self::wall_time`].
+    /// Probes the other members, then returns [`Self::wall_time`].
     pub async fn measure_wall_time(&self) -> UnixMillis {
-        let others = others(&self.inner.raft, self.node()).await;
+        let others = other_members(&self.inner.raft, self.member_id()).await;
         self.compare_clocks(&probe_peers(&self.inner.peers, others).await);
         self.wall_time()
     }
 
-    /// Corrects the cluster's time by the clocks in a round of probes that has just ended.
-    pub(crate) fn compare_clocks(&self, probes: &BTreeMap<NodeId, PeerStatus>) {
+    /// Corrects cluster time using the probe round that just finished.
+    pub(crate) fn compare_clocks(&self, probes: &BTreeMap<MemberId, PeerStatus>) {
         let wall = wall_clock();
-        let mut readings = BTreeMap::from([(self.node(), wall)]);
-        for (node, probe) in probes.iter().filter(|(_, probe)| probe.response.is_ok()) {
+        let mut readings = BTreeMap::from([(self.member_id(), wall)]);
+        for (member_id, probe) in probes.iter().filter(|(_, probe)| probe.response.is_ok()) {
             let time = wall.0.saturating_add_signed(probe.clock_skew_ms);
-            readings.insert(*node, UnixMillis(time));
+            readings.insert(*member_id, UnixMillis(time));
         }
         self.observe_clocks(&readings);
     }
 
-    /// Corrects the cluster's time by what the wall clocks of these members show now.
-    pub fn observe_clocks(&self, readings: &BTreeMap<NodeId, UnixMillis>) {
+    /// Corrects cluster time using these members' current wall clock readings.
+    pub fn observe_clocks(&self, readings: &BTreeMap<MemberId, UnixMillis>) {
         let mut voters = self.status().members;
         voters.retain(|member| member.is_voter);
-        let of_voters: Vec<_> = voters
+        let voter_readings: Vec<_> = voters
             .iter()
-            .filter_map(|voter| readings.get(&voter.node).copied())
+            .filter_map(|voter| readings.get(&voter.member_id).copied())
             .collect();
 
         let now = self.now();
         self.clock()
-            .observe(&of_voters, voters.len(), now, Instant::now());
+            .observe(&voter_readings, voters.len(), now, Instant::now());
     }
 
-    /// Whether this process has compared the clocks of a majority yet.
+    /// Whether this process has compared clocks with a majority yet.
     pub(crate) fn has_agreed_time(&self) -> bool {
         self.clock().wall_time(Instant::now()).is_some()
     }

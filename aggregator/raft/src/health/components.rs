@@ -1,5 +1,5 @@
-//! The components of this node that concern Raft, the machine and the time. Readiness, `doctor`, the
-//! web UI and alerts only show their states.
+//! Health checks for this member's Raft, host and clock components. Readiness, `doctor`, the web UI
+//! and alerts only report the results.
 
 use std::time::{Duration, Instant};
 
@@ -7,92 +7,91 @@ use humantime::format_duration;
 use tiercel_health::State;
 use tiercel_state::{TimeJump, UnixMillis, rfc3339};
 
-use crate::clock::{PendingJump, SLEW_PARTS, STEP_MS_MAX, wall_clock};
+use crate::clock::{PendingJump, SLEW_DIVISOR, STEP_MS_MAX, wall_clock};
 use crate::cluster::Cluster;
 use crate::cluster::status::{ClusterStatus, Role};
 use crate::disk::DiskSpace;
 
-/// Limit for committed entries that are not applied. A busy node applies this number within a
-/// second.
+/// Maximum backlog of unapplied entries. A busy member applies this many within a second.
 const LAG_ENTRIES_MAX: u64 = 10_000;
 
-/// How long entries may wait without any of them being committed. An election takes less time.
+/// How long entries may wait with no commit progress. This is longer than an election takes.
 const COMMIT_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The disk has failed if its free space is below both the percentage and the size, because writes
-/// of the log will soon fail. The percentage alone would stop a node with 200 GB of 10 TB left.
+/// The disk is reported as failed when free space is below both thresholds, because log writes will
+/// soon fail. The percentage alone would stop a member with 200 GB free out of 10 TB.
 const DISK_FAILED_PERCENT: u64 = 2;
 const DISK_FAILED_BYTES: u64 = 1 << 30;
-/// The same for a warning.
+/// The corresponding warning thresholds.
 const DISK_LOW_PERCENT: u64 = 15;
 const DISK_LOW_BYTES: u64 = 10 << 30;
 
 const DAY_MS: u64 = 24 * 3_600_000;
 
-/// A certificate that expires within this time is a warning. The node still serves, because load
-/// balancers would otherwise remove all nodes before the certificates expire.
-const CERTIFICATE_LOW_MS: u64 = 30 * DAY_MS;
+/// Warn when the certificate expires within this window. The member stays ready, because load
+/// balancers would otherwise remove every member before the certificates expire.
+const CERTIFICATE_WARNING_MS: u64 = 30 * DAY_MS;
 
-/// The wall clock may differ from the clocks of the majority by this much without a warning. The
-/// longest round trip is added, because it limits the accuracy of the measurement.
-const CLOCK_ERROR_MAX: Duration = Duration::from_secs(1);
+/// Maximum skew from the majority's clocks before a warning. The slowest round trip is added,
+/// because it limits measurement accuracy.
+const CLOCK_SKEW_MAX: Duration = Duration::from_secs(1);
 
-/// The state of a component, and its reason.
+/// A component's state and the reason for it.
 type Verdict = (State, String);
 
 impl Cluster {
-    /// Updates the components that need neither the disk nor cryptography.
+    /// Updates the components that don't require disk I/O or cryptography.
     pub(crate) fn update_raft_components(&self) {
         let status = self.status();
-        let is_known = *self.inner.is_known.borrow();
+        let is_verified = *self.inner.membership_verified.borrow();
 
-        self.set("state", replica(self.quarantine_reason()));
-        self.set("member", member(&status, is_known));
-        self.set(
+        self.set_component("state", check_state(self.quarantine_reason()));
+        self.set_component("member", check_membership(&status, is_verified));
+        self.set_component(
             "commits",
-            commits(&status, self.time_without_commit(&status)),
+            check_commits(&status, self.time_without_commit(&status)),
         );
     }
 
-    /// Updates all components of this file. `disk` is the space on the disk of the data directory.
+    /// Updates every component in this module.
     pub(crate) fn update_components(&self, disk: Option<DiskSpace>) {
         self.update_raft_components();
-        self.set("disk", self::disk(disk));
+        self.set_component("disk", self::check_disk(disk));
 
         let wall = wall_clock();
-        let ends_at = UnixMillis::from(self.inner.credentials.not_after());
-        let left_ms = ends_at.since_ms(wall);
-        self.set(
+        let expires_at = UnixMillis::from(self.inner.credentials.not_after());
+        let remaining_ms = expires_at.since_ms(wall);
+        self.set_component(
             "certificate",
-            certificate(left_ms, self.certificate_error()),
+            check_certificate(remaining_ms, self.certificate_error()),
         );
 
         let probes = self.peer_statuses();
         let responses = probes.values().filter(|probe| probe.response.is_ok());
         let slowest = responses.map(|probe| probe.round_trip).max();
-        let tolerance = CLOCK_ERROR_MAX + slowest.unwrap_or_default();
+        let tolerance = CLOCK_SKEW_MAX + slowest.unwrap_or_default();
         let wall_time = self.wall_time();
-        self.set("clock", clock(wall_clock(), wall_time, tolerance));
+        self.set_component("clock", check_clock(wall_clock(), wall_time, tolerance));
 
         let now = self.now();
         let pending = self.clock().pending_jump(Instant::now());
         let held = self.read(|state| state.time_jump(now));
-        self.set("time", time(now, wall_time, pending, held));
+        self.set_component("time", check_cluster_time(now, wall_time, pending, held));
 
-        let warnings = self.warnings_about_members(probes, &self.status());
+        let warnings = self.cluster_warnings(probes, &self.status());
         let state = if warnings.is_empty() {
             State::Ok
         } else {
             State::Degraded
         };
-        self.set(super::MEMBERS, (state, warnings.join("; ")));
+        self.set_component(super::MEMBERS, (state, warnings.join("; ")));
     }
 
-    fn set(&self, name: &str, (state, reason): Verdict) {
+    fn set_component(&self, name: &str, (state, reason): Verdict) {
         self.components().set(name, state, &reason);
     }
 
-    /// Returns for how long entries have been waiting without any of them being applied.
+    /// Returns how long entries have been waiting with none being applied.
     fn time_without_commit(&self, status: &ClusterStatus) -> Duration {
         let mut waiting = self.inner.waiting_since.lock();
 
@@ -104,64 +103,70 @@ impl Cluster {
         waiting.map_or(Duration::ZERO, |(_, since)| since.elapsed())
     }
 
-    /// Returns why other members would reject the certificate of this node, if they would.
+    /// Returns the reason, if any, that peers would reject this member's certificate.
     fn certificate_error(&self) -> Option<String> {
         let members = self.status().members;
-        let own = members
+        let local = members
             .iter()
-            .find(|member| member.node == self.node())
+            .find(|member| member.member_id == self.member_id())
             .filter(|_| members.len() > 1);
         self.inner
             .credentials
-            .verify(own.map(|member| &*member.member.raft))
+            .verify(local.map(|member| &*member.member.raft))
             .err()
             .map(|error| error.to_string())
     }
 }
 
-fn replica(quarantine: Option<&str>) -> Verdict {
+fn check_state(quarantine: Option<&str>) -> Verdict {
     match quarantine {
-        Some(reason) => (State::Failed, format!("this node is quarantined: {reason}")),
-        None => (State::Ok, "no quorum reports a different state".to_owned()),
+        Some(reason) => (
+            State::Failed,
+            format!("this member is quarantined: {reason}"),
+        ),
+        None => (State::Ok, "no state divergence detected".to_owned()),
     }
 }
 
-fn member(status: &ClusterStatus, is_known: bool) -> Verdict {
+fn check_membership(status: &ClusterStatus, is_verified: bool) -> Verdict {
     let mut members = status.members.iter();
-    let (state, reason) = if !members.any(|member| member.node == status.node) {
-        (State::Failed, "this node is not a member of a cluster yet")
-    } else if is_known {
-        (State::Ok, "this node is a member")
+    let (state, reason) = if !members.any(|member| member.member_id == status.member_id) {
+        (
+            State::Failed,
+            "this aggregator has not joined a cluster yet",
+        )
+    } else if is_verified {
+        (State::Ok, "membership verified")
     } else {
         (
             State::Failed,
-            "the node has just started and is verifying its membership",
+            "this member just started and is verifying its membership",
         )
     };
     (state, reason.to_owned())
 }
 
-fn commits(status: &ClusterStatus, time_without_commit: Duration) -> Verdict {
+fn check_commits(status: &ClusterStatus, time_without_commit: Duration) -> Verdict {
     let last = status.last_log_index.unwrap_or_default();
     let waiting = last.saturating_sub(status.applied_index.unwrap_or_default());
 
     let reason = match (status.leader, status.last_quorum_contact_ms) {
-        _ if status.role == Role::Stopping => "the node is stopping".to_owned(),
-        (None, Some(ms)) => format!("no quorum for {} s: start the other members", ms / 1000),
-        (None, None) => "this node knows no leader".to_owned(),
+        _ if status.role == Role::Stopping => "this member is shutting down".to_owned(),
+        (None, Some(ms)) => format!("no quorum for {}s; start the other members", ms / 1000),
+        (None, None) => "no known leader".to_owned(),
         (Some(_), _) if time_without_commit >= COMMIT_TIMEOUT => format!(
-            "nothing has been committed for {} s, so no alert is stored",
+            "no commits for {}s, so alerts are not being stored",
             time_without_commit.as_secs()
         ),
         (Some(_), _) if waiting > LAG_ENTRIES_MAX => {
-            format!("{waiting} log entries are not applied yet")
+            format!("{waiting} log entries are waiting to be applied")
         }
-        (Some(leader), _) => return (State::Ok, format!("node {leader} is the leader")),
+        (Some(leader), _) => return (State::Ok, format!("member {leader} is the leader")),
     };
     (State::Failed, reason)
 }
 
-fn disk(space: Option<DiskSpace>) -> Verdict {
+fn check_disk(space: Option<DiskSpace>) -> Verdict {
     let Some(space) = space else {
         return (State::Degraded, "free disk space is unknown".to_owned());
     };
@@ -176,45 +181,43 @@ fn disk(space: Option<DiskSpace>) -> Verdict {
         State::Ok
     };
 
-    let mut reason = format!("{percent} % of the disk is free ({} MiB)", free >> 20);
+    let mut reason = format!("{percent}% of the disk is free ({} MiB)", free >> 20);
     if state != State::Ok {
-        reason += "; free some space, or lower `history.retention_size`";
+        reason += "; free up space or lower `history.retention_size`";
     }
     (state, reason)
 }
 
-fn certificate(left_ms: u64, error: Option<String>) -> Verdict {
-    let expiry = match left_ms / 3_600_000 {
-        hours @ ..48 => format!("the certificate of this node expires in {hours} hours"),
-        hours => format!(
-            "the certificate of this node expires in {} days",
-            hours / 24
-        ),
+fn check_certificate(remaining_ms: u64, error: Option<String>) -> Verdict {
+    let expiry = match remaining_ms / 3_600_000 {
+        1 => "this member's certificate expires in 1 hour".to_owned(),
+        hours @ ..48 => format!("this member's certificate expires in {hours} hours"),
+        hours => format!("this member's certificate expires in {} days", hours / 24),
     };
 
     match error {
         Some(error) => (State::Failed, error),
-        None if left_ms < CERTIFICATE_LOW_MS => (
+        None if remaining_ms < CERTIFICATE_WARNING_MS => (
             State::Degraded,
-            format!("{expiry}: renew it with `tiercel-certs renew`, or set `tls.ca_key_file`"),
+            format!("{expiry}; renew it with `tiercel-certs renew` or set `tls.ca_key_file`"),
         ),
         None => (State::Ok, expiry),
     }
 }
 
-fn clock(own: UnixMillis, of_majority: UnixMillis, tolerance: Duration) -> Verdict {
-    if Duration::from_millis(own.0.abs_diff(of_majority.0)) <= tolerance {
+fn check_clock(local_time: UnixMillis, majority_time: UnixMillis, tolerance: Duration) -> Verdict {
+    if Duration::from_millis(local_time.0.abs_diff(majority_time.0)) <= tolerance {
         return (State::Ok, String::new());
     }
-    let error = distance(of_majority, own);
-    let reason = format!("it is {error} the cluster: check its time synchronisation");
+    let offset = describe_offset(majority_time, local_time);
+    let reason = format!("clock is {offset} the cluster; check time synchronization");
     (State::Degraded, reason)
 }
 
-/// Checks the cluster's time. It is degraded while a jump of the clocks is `pending`, while it is
-/// well ahead of the wall clocks, or while a jump of more than a day is `held`. `now` is the
-/// cluster's time, and `wall_time` that of the majority's wall clocks.
-fn time(
+/// Reports cluster time (`now`) as degraded if it has yet to follow a clock jump (`pending`), if it
+/// is well ahead of the majority's `wall_time`, or if retention is ignoring a jump of more than a
+/// day (`held`).
+fn check_cluster_time(
     now: UnixMillis,
     wall_time: UnixMillis,
     pending: Option<PendingJump>,
@@ -223,27 +226,28 @@ fn time(
     const CONFIRM: &str = "`tiercelctl cluster confirm-time`";
 
     let ahead_ms = now.since_ms(wall_time);
-    let reason = if let Some(PendingJump { to, followed_in }) = pending {
+    let reason = if let Some(PendingJump { to, applies_in }) = pending {
         format!(
-            "the clocks of the members have jumped to {}, {} the cluster's time, which follows them in {} s; \
-             correct them, or run {CONFIRM} if they are right",
+            "member clocks jumped to {} ({} cluster time), and cluster time will follow in {}s; \
+             fix the clocks, or run {CONFIRM} if they are correct",
             rfc3339(to),
-            distance(now, to),
-            followed_in.as_secs()
+            describe_offset(now, to),
+            applies_in.as_secs()
         )
     } else if ahead_ms > STEP_MS_MAX {
         format!(
-            "the cluster's time is {} the clocks of the members, and runs more slowly for {} until they have caught \
-             up; to set it back at once, recover the cluster with `--set-clock-back`, as the manual describes for a \
-             wrong clock",
-            distance(wall_time, now),
-            length(ahead_ms.saturating_mul(SLEW_PARTS.into()))
+            "cluster time is {} the member clocks and will run slower for {} until they catch up; \
+             to reset it immediately, recover the cluster with `--set-clock-back` (see the \
+             documentation on wrong clocks)",
+            describe_offset(wall_time, now),
+            format_rounded_duration(ahead_ms.saturating_mul(SLEW_DIVISOR.into()))
         )
     } else if let Some(jump) = held.filter(|jump| jump.length_ms > DAY_MS) {
         format!(
-            "the cluster's time has advanced by {} at once, after an outage, a restore or with a wrong clock, so nothing \
-             is deleted for that until {}; if the time is right, {CONFIRM} ends this warning",
-            length(jump.length_ms),
+            "cluster time jumped forward by {} because of an outage, a restore or a wrong clock, \
+             so retention ignores the jump until {}; if the time is correct, run {CONFIRM} to \
+             clear this warning",
+            format_rounded_duration(jump.length_ms),
             rfc3339(jump.held_until)
         )
     } else {
@@ -253,17 +257,20 @@ fn time(
 }
 
 /// Describes how `time` differs from `reference`, such as `9h ahead of`.
-fn distance(reference: UnixMillis, time: UnixMillis) -> String {
+fn describe_offset(reference: UnixMillis, time: UnixMillis) -> String {
     let direction = if time > reference {
         "ahead of"
     } else {
         "behind"
     };
-    format!("{} {direction}", length(reference.0.abs_diff(time.0)))
+    format!(
+        "{} {direction}",
+        format_rounded_duration(reference.0.abs_diff(time.0))
+    )
 }
 
-/// Formats a duration, rounded to seconds or, if it is long, to days.
-fn length(milliseconds: u64) -> String {
+/// Formats a duration, rounded to seconds, or to days if it is long.
+fn format_rounded_duration(milliseconds: u64) -> String {
     if milliseconds >= 2 * DAY_MS {
         return format!("{} days", milliseconds.saturating_add(DAY_MS / 2) / DAY_MS);
     }
@@ -275,9 +282,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn commits_fail_without_a_leader_without_progress_with_a_lag_and_during_the_shutdown() {
+    fn commits_fail_when_stalled_leaderless_lagging_or_stopping() {
         let healthy = ClusterStatus {
-            node: 2,
+            member_id: 2,
             cluster_id: None,
             role: Role::Follower,
             term: 1,
@@ -290,32 +297,29 @@ mod tests {
             members: Vec::new(),
             joining: Vec::new(),
         };
-        assert_eq!(commits(&healthy, COMMIT_TIMEOUT / 2).0, State::Ok);
-        assert_eq!(commits(&healthy, COMMIT_TIMEOUT).0, State::Failed);
+        assert_eq!(check_commits(&healthy, COMMIT_TIMEOUT / 2).0, State::Ok);
+        assert_eq!(check_commits(&healthy, COMMIT_TIMEOUT).0, State::Failed);
 
         let failure = |change: fn(&mut ClusterStatus)| {
             let mut status = healthy.clone();
             change(&mut status);
-            let (state, reason) = commits(&status, Duration::ZERO);
+            let (state, reason) = check_commits(&status, Duration::ZERO);
             assert_eq!(state, State::Failed, "{reason}");
             reason
         };
-        assert_eq!(
-            failure(|status| status.leader = None),
-            "this node knows no leader"
-        );
+        assert_eq!(failure(|status| status.leader = None), "no known leader");
         assert_eq!(
             failure(|status| status.applied_index = Some(4)),
-            "10001 log entries are not applied yet"
+            "10001 log entries are waiting to be applied"
         );
         assert_eq!(
             failure(|status| status.role = Role::Stopping),
-            "the node is stopping"
+            "this member is shutting down"
         );
     }
 
     #[test]
-    fn disk_needs_both_a_low_percentage_and_a_low_size_for_a_warning() {
+    fn disk_warning_requires_both_thresholds() {
         for (free_bytes, total_bytes, expected) in [
             (1, 100, State::Failed),
             (10, 100, State::Degraded),
@@ -323,7 +327,7 @@ mod tests {
             (4 << 30, 250 << 30, State::Degraded),
             (200 << 30, 10 << 40, State::Ok),
         ] {
-            let (state, reason) = disk(Some(DiskSpace {
+            let (state, reason) = check_disk(Some(DiskSpace {
                 free_bytes,
                 total_bytes,
             }));
@@ -332,19 +336,23 @@ mod tests {
     }
 
     #[test]
-    fn certificate_is_a_warning_a_month_before_it_fails() {
-        assert_eq!(certificate(30 * DAY_MS, None).0, State::Ok);
-        assert_eq!(certificate(29 * DAY_MS, None).0, State::Degraded);
-        assert_eq!(certificate(0, Some("expired".to_owned())).0, State::Failed);
+    fn warns_a_month_before_certificate_expiry() {
+        assert_eq!(check_certificate(30 * DAY_MS, None).0, State::Ok);
+        assert_eq!(check_certificate(29 * DAY_MS, None).0, State::Degraded);
+        assert_eq!(
+            check_certificate(0, Some("expired".to_owned())).0,
+            State::Failed
+        );
     }
 
     #[test]
-    fn wrong_clock_is_described() {
-        let check = |own| clock(UnixMillis(own), UnixMillis(10_000), CLOCK_ERROR_MAX).1;
+    fn reports_clock_skew() {
+        let check =
+            |local_ms| check_clock(UnixMillis(local_ms), UnixMillis(10_000), CLOCK_SKEW_MAX).1;
         assert_eq!(check(10_900), "");
         assert_eq!(
             check(2_800),
-            "it is 7s behind the cluster: check its time synchronisation"
+            "clock is 7s behind the cluster; check time synchronization"
         );
     }
 }

@@ -1,39 +1,39 @@
-//! Health check of all members, with warnings for operators.
+//! Checks the health of every member and produces warnings for operators.
 
 use crate::cluster::Cluster;
 use crate::cluster::status::{ClusterStatus, MemberStatus};
 use crate::disk::disk_space;
-use crate::health::state_difference::difference;
-use crate::health::{MEMBERS, components_of_cluster, describe_component};
+use crate::health::state_difference::find_difference;
+use crate::health::{MEMBERS, describe_component, merge_components};
 use crate::membership::bootstrap::{Decision, decide};
 use crate::protocol::peer_info::PeerInfo;
-use crate::protocol::types::NodeId;
-use crate::quorum::{majority, strength};
-use crate::transport::probe::{PeerStatus, others, probe_peers};
+use crate::protocol::types::MemberId;
+use crate::quorum::{describe_fault_tolerance, majority};
+use crate::transport::probe::{PeerStatus, other_members, probe_peers};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use tiercel_health::State;
 
-/// The limits for the members, which follow from the timeouts of the cluster.
+/// The cluster timeouts that latency warnings are based on.
 #[derive(Debug, Clone, Copy)]
 struct Timeouts {
-    /// `cluster.heartbeat_interval`, which is also the time limit of an append.
+    /// `cluster.heartbeat_interval`, which is also the append timeout.
     heartbeat: Duration,
-    /// The lease of the leader.
+    /// The leader lease duration.
     lease: Duration,
 }
 
 /// Result of a health check.
 #[derive(Debug, Clone, PartialEq)]
 pub struct HealthReport {
-    /// ID of the node that ran the check.
-    pub by: NodeId,
-    /// Status of all members, including the node that ran the check.
-    pub nodes: BTreeMap<NodeId, PeerStatus>,
+    /// The member that ran the check.
+    pub reported_by: MemberId,
+    /// Status of every member, including the one that ran the check.
+    pub members: BTreeMap<MemberId, PeerStatus>,
     /// IDs of the voters.
-    pub voters: BTreeSet<NodeId>,
+    pub voters: BTreeSet<MemberId>,
     /// Number of voters that form a quorum.
-    pub majority: usize,
+    pub quorum: usize,
     /// Warnings for the operator; empty if the cluster is healthy.
     pub warnings: Vec<String>,
 }
@@ -41,50 +41,49 @@ pub struct HealthReport {
 impl Cluster {
     /// Probes all members and checks the health of the cluster.
     pub async fn check_health(&self) -> HealthReport {
-        // The report says by which node it was made.
-        let by = self.node();
+        let reported_by = self.member_id();
         let status = self.status();
 
-        let mut others = others(&self.inner.raft, by).await;
+        let mut others = other_members(&self.inner.raft, reported_by).await;
         if status.members.is_empty() {
-            // The cluster has not formed yet, so the configured members are probed instead.
-            others.clone_from(&self.inner.founders);
-            others.remove(&by);
+            // The cluster hasn't formed yet, so probe the initial members instead.
+            others.clone_from(&self.inner.initial_members);
+            others.remove(&reported_by);
         }
-        let mut nodes = probe_peers(&self.inner.peers, others).await;
+        let mut members = probe_peers(&self.inner.peers, others).await;
         let why_not_formed = status
             .members
             .is_empty()
-            .then(|| self.why_not_formed(&nodes));
+            .then(|| self.why_not_formed(&members));
 
-        self.compare_clocks(&nodes);
+        self.compare_clocks(&members);
         self.update_components(disk_space(&self.inner.data));
-        nodes.insert(by, self.probe_self());
+        members.insert(reported_by, self.probe_self());
 
         if let Some(warning) = why_not_formed {
             return HealthReport {
-                by,
-                nodes,
-                majority: 0,
+                reported_by,
+                members,
+                quorum: 0,
                 voters: BTreeSet::new(),
                 warnings: vec![warning],
             };
         }
 
-        let voters = voters_of(&status);
-        let mut warnings = self.warnings_about_members(nodes.clone(), &status);
-        warnings.extend(component_warnings(&nodes, &status));
+        let voters = voter_ids(&status);
+        let mut warnings = self.cluster_warnings(members.clone(), &status);
+        warnings.extend(component_warnings(&members, &status));
 
         HealthReport {
-            by,
-            nodes,
-            majority: majority(voters.len()),
+            reported_by,
+            members,
+            quorum: majority(voters.len()),
             voters,
             warnings,
         }
     }
 
-    /// Returns the status of this node, as if it had responded to its own probe at once.
+    /// Returns this member's status as if it had responded instantly to its own probe.
     fn probe_self(&self) -> PeerStatus {
         PeerStatus {
             response: Ok(self.peer_info(&self.inner.peers.peer_info_request())),
@@ -93,81 +92,87 @@ impl Cluster {
         }
     }
 
-    /// Returns the warnings about all members, including this node. `nodes` has the responses of
-    /// the other members to a round of probes. The warnings become the reason of the component
-    /// [`MEMBERS`].
-    pub(super) fn warnings_about_members(
+    /// Returns warnings for every member, including this one, given a round of peer probes. The
+    /// [`MEMBERS`] component reports them as its reason.
+    pub(super) fn cluster_warnings(
         &self,
-        mut nodes: BTreeMap<NodeId, PeerStatus>,
+        mut probes: BTreeMap<MemberId, PeerStatus>,
         status: &ClusterStatus,
     ) -> Vec<String> {
-        let own = self.probe_self();
-        let own_info = own.response.as_ref().ok();
-        let difference = own_info.and_then(|own| difference(own, &nodes));
-        nodes.insert(self.node(), own);
+        let local_status = self.probe_self();
+        let local_info = local_status.response.as_ref().ok();
+        let difference = local_info.and_then(|info| find_difference(info, &probes));
+        probes.insert(self.member_id(), local_status);
 
         let timeouts = Timeouts {
             heartbeat: self.inner.heartbeat,
             lease: self.inner.quorum_contact_max,
         };
-        let mut warnings = warnings(&nodes, status, timeouts);
+        let mut warnings = probe_warnings(&probes, status, timeouts);
 
-        // A node quarantines itself if a majority of the voters agrees on another state. Without
-        // such a majority, an operator must decide.
+        // A member quarantines itself if a quorum agrees on a different state. If no quorum agrees,
+        // an operator has to decide.
         if let Some(difference) = difference {
             warnings.push(format!(
-                "{difference}; run `tiercelctl cluster doctor` again in a minute, then replace the member that differs"
+                "{difference}; run `tiercelctl cluster doctor` again in a minute, then replace \
+                 the member that diverged"
             ));
         }
         warnings
     }
 
-    /// Describes what a node without members waits for.
-    fn why_not_formed(&self, others: &BTreeMap<NodeId, PeerStatus>) -> String {
-        let own = self.node();
-        if self.inner.founders.is_empty() {
+    /// Explains what this member is waiting for while its membership list is still empty.
+    fn why_not_formed(&self, others: &BTreeMap<MemberId, PeerStatus>) -> String {
+        let local_id = self.member_id();
+        if self.inner.initial_members.is_empty() {
             return format!(
-                "node {own} has joined, but no leader has contacted it: check that the members reach its Raft address"
+                "member {local_id} has joined, but no leader has contacted it: check that the other \
+                 members can reach its Raft address"
             );
         }
-        let reason = match decide(own, &self.inner.founders, self.inner.may_bootstrap, others) {
+        let reason = match decide(
+            local_id,
+            &self.inner.initial_members,
+            self.inner.may_bootstrap,
+            others,
+        ) {
             Decision::Bootstrap(_) => {
-                "all members have responded, and it will form in a moment".to_owned()
+                "all members have responded, so it will form shortly".to_owned()
             }
-            Decision::Wait(obstacles) => obstacles.join("; "),
-            Decision::GiveUp(objection) => objection,
+            Decision::Wait(blockers) => blockers.join("; "),
+            Decision::GiveUp(reason) => reason,
         };
         format!("the cluster has not formed: {reason}")
     }
 }
 
-fn voters_of(status: &ClusterStatus) -> BTreeSet<NodeId> {
+fn voter_ids(status: &ClusterStatus) -> BTreeSet<MemberId> {
     let voters = status.members.iter().filter(|member| member.is_voter);
-    voters.map(|member| member.node).collect()
+    voters.map(|member| member.member_id).collect()
 }
 
-/// Returns the warnings that follow from the responses of the members.
-fn warnings(
-    nodes: &BTreeMap<NodeId, PeerStatus>,
+/// Derives warnings from the members' probe responses.
+fn probe_warnings(
+    probes: &BTreeMap<MemberId, PeerStatus>,
     status: &ClusterStatus,
     timeouts: Timeouts,
 ) -> Vec<String> {
-    let mut found = Vec::new();
+    let mut warnings = Vec::new();
     for member in &status.members {
-        if let Some(peer_status) = nodes.get(&member.node) {
-            found.extend(member_warnings(member, peer_status, timeouts));
+        if let Some(peer_status) = probes.get(&member.member_id) {
+            warnings.extend(member_warnings(member, peer_status, timeouts));
         }
     }
-    for (node, member) in &status.joining {
-        found.push(format!(
-            "node {node} ({}) was added, but has not joined: start it with its join token",
+    for (member_id, member) in &status.joining {
+        warnings.push(format!(
+            "member {member_id} ({}) was added but has not joined: start it with its join token",
             member.name
         ));
     }
 
-    found.extend(quorum_warnings(nodes, status));
-    found.extend(version_warning(nodes));
-    found
+    warnings.extend(quorum_warnings(probes, status));
+    warnings.extend(version_warning(probes));
+    warnings
 }
 
 fn member_warnings(
@@ -175,65 +180,66 @@ fn member_warnings(
     peer_status: &PeerStatus,
     timeouts: Timeouts,
 ) -> Vec<String> {
-    let node = member.node;
+    let member_id = member.member_id;
     let address = &member.member.raft;
-    let mut found = match &peer_status.response {
-        Ok(peer_info) if peer_info.node != node => vec![format!(
-            "node {} responds at {address}, the address of node {node}: correct it with `tiercelctl cluster update`",
-            peer_info.node
+    let mut warnings = match &peer_status.response {
+        Ok(peer_info) if peer_info.member_id != member_id => vec![format!(
+            "member {} is responding at {address}, which is member {member_id}'s address: fix the \
+             address with `tiercelctl cluster update`",
+            peer_info.member_id
         )],
-        Ok(peer_info) => warnings_about(node, peer_status, peer_info, timeouts),
-        Err(_) => Vec::from_iter(peer_status.failure(node, address)),
+        Ok(peer_info) => latency_warnings(member_id, peer_status, peer_info, timeouts),
+        Err(_) => Vec::from_iter(peer_status.failure(member_id, address)),
     };
 
-    if !member.is_voter && peer_status.takes_part() {
-        found.push(format!(
-            "node {node} is a learner: promote it with `tiercelctl cluster promote {node} --wait`"
+    if !member.is_voter && peer_status.is_available() {
+        warnings.push(format!(
+            "member {member_id} is a learner: promote it with `tiercelctl cluster promote {member_id} \
+             --wait`"
         ));
     }
-    found
+    warnings
 }
 
-/// Returns warnings about a missing quorum or leader, and about too little tolerance for failures.
-fn quorum_warnings(nodes: &BTreeMap<NodeId, PeerStatus>, status: &ClusterStatus) -> Vec<String> {
-    let voters = voters_of(status);
-    let takes_part = |node: &NodeId| nodes.get(node).is_some_and(PeerStatus::takes_part);
-    let answering = voters.iter().filter(|node| takes_part(node)).count();
+/// Warns about a missing quorum, a missing leader or low fault tolerance.
+fn quorum_warnings(probes: &BTreeMap<MemberId, PeerStatus>, status: &ClusterStatus) -> Vec<String> {
+    let voters = voter_ids(status);
+    let is_available = |id: &MemberId| probes.get(id).is_some_and(PeerStatus::is_available);
+    let available = voters.iter().filter(|id| is_available(id)).count();
     let needed = majority(voters.len());
 
-    let mut found = Vec::new();
-    if answering < needed {
-        found.push(format!(
-            "no quorum: {answering} of {} voters take part, {needed} are needed: start the others",
+    let mut warnings = Vec::new();
+    if available < needed {
+        warnings.push(format!(
+            "no quorum ({available} of {} voters available, {needed} required): start the other \
+             voters",
             voters.len()
         ));
     } else if status.leader.is_none() {
-        found.push(
-            "no leader, although a quorum responds: if this persists for a minute, check that all voters reach each \
-             other's Raft address in time"
+        warnings.push(
+            "no leader, although a quorum is responding: if this persists for a minute, check \
+             connectivity and latency between the voters' Raft addresses"
                 .to_owned(),
         );
-    } else if answering == needed && voters.len() > 2 {
-        // One voter never tolerates a failure, and two voters get the warning below.
-        found.push(
-            "no failure is tolerated: if one more voter fails, the cluster loses its quorum"
-                .to_owned(),
+    } else if available == needed && voters.len() > 2 {
+        // A single voter never has fault tolerance, and two voters get the warning below.
+        warnings.push(
+            "no fault tolerance: if one more voter fails, the cluster loses quorum".to_owned(),
         );
     }
 
-    // `strength` is a text such as "2 voters tolerate no failure".
     if voters.len().is_multiple_of(2) {
-        found.push(format!(
-            "{}: an even number of voters tolerates no more failures than one voter less",
-            strength(voters.len())
+        warnings.push(format!(
+            "{}: use an odd number of voters, since the extra voter adds no fault tolerance",
+            describe_fault_tolerance(voters.len())
         ));
     }
-    found
+    warnings
 }
 
 /// Returns a warning if the members run different releases.
-fn version_warning(nodes: &BTreeMap<NodeId, PeerStatus>) -> Option<String> {
-    let versions: BTreeSet<&str> = nodes
+fn version_warning(probes: &BTreeMap<MemberId, PeerStatus>) -> Option<String> {
+    let versions: BTreeSet<&str> = probes
         .values()
         .filter_map(|peer_status| peer_status.response.as_ref().ok())
         .map(|peer_info| peer_info.version.as_str())
@@ -242,62 +248,67 @@ fn version_warning(nodes: &BTreeMap<NodeId, PeerStatus>) -> Option<String> {
         return None;
     }
     Some(format!(
-        "the members run different releases: {}; complete the upgrade",
+        "members are running different releases: {}; complete the upgrade",
         Vec::from_iter(versions).join(", ")
     ))
 }
 
-/// Returns a warning for each component that is not ok, except for [`MEMBERS`]: its reason is from
-/// older probes than `nodes`.
-fn component_warnings(nodes: &BTreeMap<NodeId, PeerStatus>, status: &ClusterStatus) -> Vec<String> {
-    let members = nodes
+/// Returns a warning for each unhealthy component. Skips [`MEMBERS`], whose reason comes from an
+/// earlier probe round.
+fn component_warnings(
+    probes: &BTreeMap<MemberId, PeerStatus>,
+    status: &ClusterStatus,
+) -> Vec<String> {
+    let members = probes
         .iter()
-        .filter_map(|(node, known)| Some((*node, &known.response.as_ref().ok()?.components)));
-    // Only the leader sends to receivers, so their states are taken from the leader if it responds.
+        .filter_map(|(id, peer)| Some((*id, &peer.response.as_ref().ok()?.components)));
+    // Only the leader sends notifications, so use its receiver states if it responded.
     let leader = members
         .clone()
-        .map(|(node, _)| node)
-        .find(|node| status.leader == Some(*node));
+        .map(|(id, _)| id)
+        .find(|id| status.leader == Some(*id));
 
-    components_of_cluster(members, leader.unwrap_or(status.node))
+    merge_components(members, leader.unwrap_or(status.member_id))
         .into_iter()
         .filter(|(_, component)| component.state != State::Ok && component.name != MEMBERS)
-        .map(|(node, component)| describe_component(node, component))
+        .map(|(id, component)| describe_component(id, component))
         .collect()
 }
 
-/// Returns the warnings about the speed of the network and the disk of a responding member.
-fn warnings_about(
-    node: NodeId,
+/// Warns if a member's network or disk is slow.
+fn latency_warnings(
+    member_id: MemberId,
     peer_status: &PeerStatus,
     peer_info: &PeerInfo,
     timeouts: Timeouts,
 ) -> Vec<String> {
-    let mut found = Vec::new();
+    let mut warnings = Vec::new();
 
-    // An append must also reach the disk of the member within one heartbeat interval.
+    // Leave headroom, since an append must also reach the member's disk within one heartbeat
+    // interval.
     if peer_status.round_trip > timeouts.heartbeat * 3 / 5 {
         let round_trip_ms = peer_status.round_trip.as_millis();
         let heartbeat_ms = (2 * round_trip_ms).next_multiple_of(100);
-        found.push(format!(
-            "the round trip to node {node} takes {round_trip_ms} ms, and above {} ms nothing is stored: on all members, \
-             set `cluster.heartbeat_interval: {heartbeat_ms}ms` and `cluster.election_timeout: {{min: {}ms, max: {}ms}}`",
+        warnings.push(format!(
+            "round-trip time to member {member_id} is {round_trip_ms}ms, and replication fails above \
+             {}ms: on all members, set `cluster.heartbeat_interval: {heartbeat_ms}ms` and \
+             `cluster.election_timeout: {{min: {}ms, max: {}ms}}`",
             timeouts.heartbeat.as_millis(),
             8 * heartbeat_ms,
             12 * heartbeat_ms
         ));
     }
 
-    // Ten slow writes in a row must not take longer than the lease, or an election starts.
+    // Ten consecutive slow writes must fit within the lease, or they trigger an election.
     let p99 = Duration::from_micros(peer_info.fsync.p99_us);
     if p99 > timeouts.lease / 10 {
-        let reason = "acks are delayed, and elections may start needlessly";
-        found.push(format!(
-            "the log of node {node} has an fsync p99 of {} ms: {reason}",
+        let reason = "this delays acks and can trigger spurious elections";
+        warnings.push(format!(
+            "p99 log fsync latency on member {member_id} is {}ms: {reason}",
             p99.as_millis()
         ));
     }
-    found
+    warnings
 }
 
 #[cfg(test)]
@@ -307,15 +318,15 @@ mod tests {
     use super::*;
     use crate::{Member, Role};
 
-    fn healthy(node: NodeId) -> (NodeId, PeerStatus) {
+    fn healthy(member_id: MemberId) -> (MemberId, PeerStatus) {
         let text = format!(
-            r#"{{"node": {node}, "name": "n", "disk": "{}", "version": "1", "certificate_ends_at": {}}}"#,
+            r#"{{"member_id": {member_id}, "name": "n", "disk": "{}", "version": "1", "certificate_expires_at": {}}}"#,
             uuid::Uuid::nil(),
             u64::MAX
         );
         let response = Ok(serde_json::from_str(&text).unwrap());
         (
-            node,
+            member_id,
             PeerStatus {
                 response,
                 round_trip: Duration::from_millis(1),
@@ -325,26 +336,26 @@ mod tests {
     }
 
     #[track_caller]
-    fn check(nodes: &BTreeMap<NodeId, PeerStatus>, expected: &[&str]) {
-        check_with(nodes, |_| {}, expected);
+    fn assert_warnings(probes: &BTreeMap<MemberId, PeerStatus>, expected: &[&str]) {
+        assert_warnings_with(probes, |_| {}, expected);
     }
 
-    /// Asserts the warnings for `nodes` in a cluster of three voters that node 1 leads, after
-    /// `change` has modified the status of that cluster.
+    /// Asserts the warnings for a three-voter cluster led by member 1, after applying `change` to
+    /// its status.
     #[track_caller]
-    fn check_with(
-        nodes: &BTreeMap<NodeId, PeerStatus>,
+    fn assert_warnings_with(
+        probes: &BTreeMap<MemberId, PeerStatus>,
         change: fn(&mut ClusterStatus),
         expected: &[&str],
     ) {
-        let member = |node| MemberStatus {
-            node,
-            member: Member::at(format!("{node}:5051"), format!("{node}:5050")),
+        let member = |member_id| MemberStatus {
+            member_id,
+            member: Member::at(format!("{member_id}:5051"), format!("{member_id}:5050")),
             is_voter: true,
             match_index: None,
         };
         let mut status = ClusterStatus {
-            node: 1,
+            member_id: 1,
             cluster_id: None,
             role: Role::Leader,
             term: 1,
@@ -363,57 +374,56 @@ mod tests {
             heartbeat: Duration::from_millis(250),
             lease: Duration::from_millis(1_500),
         };
-        let mut found = warnings(nodes, &status, timeouts);
-        found.extend(component_warnings(nodes, &status));
-        assert_eq!(found, expected);
+        let mut actual = probe_warnings(probes, &status, timeouts);
+        actual.extend(component_warnings(probes, &status));
+        assert_eq!(actual, expected);
     }
 
-    /// `nodes` has the responses of three healthy voters to the probes of node 1, their leader.
-    /// `check` asserts all warnings that follow from such responses. `check_with` does the same
-    /// after its closure has changed the status of the cluster.
     #[test]
     fn warning_names_the_member_that_needs_attention() {
-        let nodes: BTreeMap<_, _> = [1, 2, 3].map(healthy).into();
+        let probes: BTreeMap<_, _> = [1, 2, 3].map(healthy).into();
 
-        let mut distant = nodes.clone();
+        let mut distant = probes.clone();
         distant.get_mut(&2).unwrap().round_trip = Duration::from_millis(301);
-        check(
+        assert_warnings(
             &distant,
             &[
-                "the round trip to node 2 takes 301 ms, and above 250 ms nothing is stored: on all members, set \
-                 `cluster.heartbeat_interval: 700ms` and `cluster.election_timeout: {min: 5600ms, max: 8400ms}`",
+                "round-trip time to member 2 is 301ms, and replication fails above 250ms: on \
+                 all members, set `cluster.heartbeat_interval: 700ms` and \
+                 `cluster.election_timeout: {min: 5600ms, max: 8400ms}`",
             ],
         );
 
-        // Node 3 is only a learner, which leaves two voters.
-        check_with(
-            &nodes,
+        // Member 3 is only a learner, which leaves two voters.
+        assert_warnings_with(
+            &probes,
             |status| status.members[2].is_voter = false,
             &[
-                "node 3 is a learner: promote it with `tiercelctl cluster promote 3 --wait`",
-                "2 voters tolerate no failure: an even number of voters tolerates no more failures than one voter less",
+                "member 3 is a learner: promote it with `tiercelctl cluster promote 3 --wait`",
+                "a 2-voter cluster cannot tolerate any failures: use an odd number of voters, \
+                 since the extra voter adds no fault tolerance",
             ],
         );
 
-        // Node 3 is unreachable, which does not matter if node 1 is the only member.
-        let mut down = nodes.clone();
+        // An unreachable peer doesn't matter if it isn't a member.
+        let mut down = probes.clone();
         let refused = "tcp connect error: failed to connect to 3:5051: connection refused";
         down.get_mut(&3).unwrap().response = Err(WireError::new(ErrorCode::Unavailable, refused));
-        check_with(&down, |status| status.members.truncate(1), &[]);
+        assert_warnings_with(&down, |status| status.members.truncate(1), &[]);
 
-        // All three voters respond, but none of them leads.
-        check_with(
-            &nodes,
+        // All three voters respond, but there is no leader.
+        assert_warnings_with(
+            &probes,
             |status| status.leader = None,
             &[
-                "no leader, although a quorum responds: if this persists for a minute, check that all voters reach each \
-             other's Raft address in time",
+                "no leader, although a quorum is responding: if this persists for a minute, check \
+                 connectivity and latency between the voters' Raft addresses",
             ],
         );
 
-        // Node 4 was added, but has not used its join token.
-        check_with(
-            &nodes,
+        // Member 4 was added but hasn't used its join token.
+        assert_warnings_with(
+            &probes,
             |status| {
                 status.joining = vec![(
                     4,
@@ -423,35 +433,33 @@ mod tests {
                     },
                 )]
             },
-            &["node 4 (four) was added, but has not joined: start it with its join token"],
+            &["member 4 (four) was added but has not joined: start it with its join token"],
         );
 
-        // Node 2 is quarantined while node 3 is unreachable, so the quorum is lost.
+        // Member 2 is quarantined while member 3 is unreachable, so quorum is lost.
         down.get_mut(&2)
             .unwrap()
             .response
             .as_mut()
             .unwrap()
             .quarantine = Some("its state differs".to_owned());
-        check(
+        assert_warnings(
             &down,
             &[
-                "node 3 (3:5051) was not reached: connection refused",
-                "no quorum: 1 of 3 voters take part, 2 are needed: start the others",
+                "member 3 (3:5051) is unreachable: connection refused",
+                "no quorum (1 of 3 voters available, 2 required): start the other voters",
             ],
         );
     }
 
-    /// `nodes` has the responses of three healthy voters to the probes of node 1, their leader.
-    /// `check` asserts all warnings that follow from such responses.
     #[test]
-    fn what_is_well_is_not_mentioned_and_what_is_not_is() {
-        let mut nodes: BTreeMap<_, _> = [1, 2, 3].map(healthy).into();
-        check(&nodes, &[]);
+    fn warns_only_about_unhealthy_members_and_components() {
+        let mut probes: BTreeMap<_, _> = [1, 2, 3].map(healthy).into();
+        assert_warnings(&probes, &[]);
 
-        // Node 2 is unreachable, and components fail on nodes 1 and 3. The receiver that fails on
-        // both nodes is mentioned once.
-        nodes.get_mut(&2).unwrap().response =
+        // Member 2 is unreachable, and members 1 and 3 have failed components. The receiver that
+        // fails on both is reported once.
+        probes.get_mut(&2).unwrap().response =
             Err(WireError::new(ErrorCode::Unavailable, "connection refused"));
         let failed = |name: &str| tiercel_health::Component {
             name: name.to_owned(),
@@ -459,40 +467,40 @@ mod tests {
             reason: "no space left".to_owned(),
             since_ms: 0,
         };
-        nodes
+        probes
             .get_mut(&1)
             .unwrap()
             .response
             .as_mut()
             .unwrap()
             .components = vec![failed("receiver/file")];
-        nodes
+        probes
             .get_mut(&3)
             .unwrap()
             .response
             .as_mut()
             .unwrap()
             .components = ["backups", "receiver/file"].map(failed).into();
-        check(
-            &nodes,
+        assert_warnings(
+            &probes,
             &[
-                "node 2 (2:5051) was not reached: connection refused",
-                "no failure is tolerated: if one more voter fails, the cluster loses its quorum",
+                "member 2 (2:5051) is unreachable: connection refused",
+                "no fault tolerance: if one more voter fails, the cluster loses quorum",
                 "receiver/file: failed since 1970-01-01T00:00:00.000Z: no space left",
                 "backups of member 3: failed since 1970-01-01T00:00:00.000Z: no space left",
             ],
         );
 
-        // The components recover, and only the warnings about node 2 remain.
-        nodes
+        // The components recover, leaving only the warnings about member 2.
+        probes
             .values_mut()
-            .flat_map(|it| &mut it.response)
-            .for_each(|it| it.components.clear());
-        check(
-            &nodes,
+            .flat_map(|peer| &mut peer.response)
+            .for_each(|info| info.components.clear());
+        assert_warnings(
+            &probes,
             &[
-                "node 2 (2:5051) was not reached: connection refused",
-                "no failure is tolerated: if one more voter fails, the cluster loses its quorum",
+                "member 2 (2:5051) is unreachable: connection refused",
+                "no fault tolerance: if one more voter fails, the cluster loses quorum",
             ],
         );
     }

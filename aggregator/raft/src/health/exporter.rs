@@ -1,8 +1,8 @@
-//! Chooses the one member that exports the counters of alerts, so that their sum over all targets
-//! of Prometheus is right.
+//! Picks a single member to export the alert counters, so that summing them across Prometheus
+//! targets doesn't double count.
 //!
-//! The exporter must be a member that Prometheus scrapes, which need not be the leader. So each
-//! member claims the export when it is scraped, and yields if another member has an older claim.
+//! The exporter must be a member that Prometheus scrapes, which isn't necessarily the leader. Each
+//! member therefore claims the role when scraped, and yields to any member with an older claim.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -12,29 +12,30 @@ use tiercel_state::UnixMillis;
 use crate::clock::wall_clock;
 use crate::cluster::Cluster;
 use crate::protocol::peer_info::ExporterClaim;
-use crate::protocol::types::NodeId;
-use crate::transport::probe::{PeerStatus, others, probe_peers};
+use crate::protocol::types::MemberId;
+use crate::transport::probe::{PeerStatus, other_members, probe_peers};
 
-/// A claim ends if its member is not scraped for this time. Prometheus also treats a sample as
-/// stale after this time.
+/// A claim expires if its member isn't scraped for this long. Matches the Prometheus staleness
+/// period.
 const CLAIM_TIMEOUT: Duration = Duration::from_mins(5);
 
-/// A member that has no leader stops exporting, unless it led a quorum within this time. The time
-/// is much longer than an election.
+/// A member with no leader stops exporting unless it led a quorum within this period, which is much
+/// longer than an election.
 const ISOLATION_MAX_MS: u64 = 30_000;
 
 impl Cluster {
-    /// Decides whether this member includes the cluster-wide counters in the current scrape. The
-    /// member with the oldest claim does, unless it is cut off from the cluster. `target` is the
-    /// address that Prometheus has scraped. Members with the same target are behind one load
-    /// balancer, so all of them may export.
+    /// Decides whether to include the cluster-wide counters in the current scrape. The member with
+    /// the oldest claim exports them, unless it is partitioned from the cluster.
+    ///
+    /// `target` is the address that Prometheus scraped. Members that share a target are behind one
+    /// load balancer, so they may all export.
     pub async fn claim_export(&self, target: &str) -> bool {
-        let node = self.node();
+        let local_id = self.member_id();
         let previous_claim = self.exporter_claim();
         let now = wall_clock();
 
-        // The claim is made or renewed first, so that other members see it in their probes. It is
-        // withdrawn below if this member must not export.
+        // Make or renew the claim first, so that peers see it in their probes. It is withdrawn
+        // below if this member shouldn't export.
         let since = previous_claim.as_ref().map_or(now, |claim| claim.since);
         *self.inner.exporter.lock() = Some(ExporterClaim {
             target: target.to_owned(),
@@ -42,14 +43,14 @@ impl Cluster {
             renewed_at: now,
         });
 
-        // The last probe can be seconds old. It is good enough to keep a claim, but the other
-        // members are probed again before a claim begins or ends.
-        let keeps_claim =
-            previous_claim.is_some() && !has_older_claim(&self.health().peers, node, target, since);
+        // The last probe can be several seconds old. That is fresh enough to keep a claim, but
+        // probe again before acquiring or releasing one.
+        let keeps_claim = previous_claim.is_some()
+            && !has_older_claim(&self.health().peers, local_id, target, since);
         let has_oldest_claim = keeps_claim || {
-            let members = others(&self.inner.raft, node).await;
+            let members = other_members(&self.inner.raft, local_id).await;
             let peers = probe_peers(&self.inner.peers, members).await;
-            !has_older_claim(&peers, node, target, since)
+            !has_older_claim(&peers, local_id, target, since)
         };
 
         let status = self.status();
@@ -72,11 +73,11 @@ impl Cluster {
     }
 }
 
-/// Whether a peer with another target claimed the export before `node`, whose claim began at
-/// `since`. If two claims have the same time, the lower node ID wins.
+/// Whether a peer with a different target has a claim older than `since`. Ties go to the lower
+/// member ID.
 fn has_older_claim(
-    peers: &BTreeMap<NodeId, PeerStatus>,
-    node: NodeId,
+    peers: &BTreeMap<MemberId, PeerStatus>,
+    local_id: MemberId,
     target: &str,
     since: UnixMillis,
 ) -> bool {
@@ -85,5 +86,5 @@ fn has_older_claim(
         .filter_map(|(peer, status)| {
             Some((*peer, status.response.as_ref().ok()?.exporter.as_ref()?))
         })
-        .any(|(peer, claim)| claim.target != target && (claim.since, peer) < (since, node))
+        .any(|(peer, claim)| claim.target != target && (claim.since, peer) < (since, local_id))
 }

@@ -1,4 +1,4 @@
-//! Health of a node: clock, certificate, disk, log writes, and the status of its peers.
+//! Member health: clock, certificate, disk, log writes and peer status.
 
 mod components;
 pub(crate) mod doctor;
@@ -10,57 +10,56 @@ use crate::cluster::Cluster;
 use crate::disk::{DiskSpace, disk_space};
 use crate::log::LOG_FILE;
 use crate::protocol::peer_info::BackupRecord;
-use crate::protocol::types::NodeId;
+use crate::protocol::types::MemberId;
 use crate::transport::probe::PeerStatus;
 use std::collections::BTreeMap;
 use tiercel_health::Component;
 use tiercel_state::{UnixMillis, rfc3339};
 
-/// The component of the cluster that says which members need attention.
+/// The cluster-wide component that reports which members need attention.
 pub const MEMBERS: &str = "members";
 
-/// The health of this node, and what it knows about the other members.
+/// This member's health and its view of its peers.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Health {
-    /// Space on the disk with the data directory; `None` if the operating system does not report
-    /// it.
+    /// Space on the data disk. `None` if the operating system doesn't report it.
     pub disk: Option<DiskSpace>,
     /// Size of the log file in bytes.
     pub log_bytes: u64,
-    /// Why the node is quarantined, if it is.
+    /// The quarantine reason, if this member is quarantined.
     pub quarantine: Option<String>,
-    /// State of the scheduled backups on the node; `None` without a schedule.
+    /// Scheduled backup status. `None` if no schedule is configured.
     pub backups: Option<BackupRecord>,
-    /// Result of the last probe of each other member.
-    pub peers: BTreeMap<NodeId, PeerStatus>,
-    /// The components of this node, and those of the whole cluster.
+    /// The latest probe result for each peer.
+    pub peers: BTreeMap<MemberId, PeerStatus>,
+    /// This member's components, plus the cluster-wide ones.
     pub components: Vec<Component>,
 }
 
 impl Health {
-    /// Returns the components of all members that respond, each with the ID of its node. Those of
-    /// the whole cluster, such as receivers, are listed once and without a node.
-    pub fn components_of_cluster(&self, own: NodeId) -> Vec<(Option<NodeId>, &Component)> {
+    /// Returns the components of every reachable member, paired with the member's ID. Cluster-wide
+    /// components, such as receivers, are listed once with no ID.
+    pub fn all_components(&self, local_id: MemberId) -> Vec<(Option<MemberId>, &Component)> {
         let peers = self
             .peers
             .iter()
-            .filter_map(|(node, peer)| Some((*node, &peer.response.as_ref().ok()?.components)));
-        components_of_cluster(peers.chain([(own, &self.components)]), own)
+            .filter_map(|(id, peer)| Some((*id, &peer.response.as_ref().ok()?.components)));
+        merge_components(peers.chain([(local_id, &self.components)]), local_id)
     }
 }
 
-/// Lists the components of all members, each with the ID of its node. Every member also reports those of
-/// the whole cluster; they are taken only from the member `speaker`, and listed without a node.
-fn components_of_cluster<'a>(
-    members: impl Iterator<Item = (NodeId, &'a Vec<Component>)>,
-    speaker: NodeId,
-) -> Vec<(Option<NodeId>, &'a Component)> {
+/// Lists every member's components, paired with the member's ID. All members report the
+/// cluster-wide components, so these are taken only from `reporter` and listed with no ID.
+fn merge_components<'a>(
+    members: impl Iterator<Item = (MemberId, &'a Vec<Component>)>,
+    reporter: MemberId,
+) -> Vec<(Option<MemberId>, &'a Component)> {
     let mut all = Vec::new();
-    for (node, components) in members {
+    for (member_id, components) in members {
         for component in components {
-            if !component.is_of_cluster() {
-                all.push((Some(node), component));
-            } else if node == speaker {
+            if !component.is_cluster_wide() {
+                all.push((Some(member_id), component));
+            } else if member_id == reporter {
                 all.push((None, component));
             }
         }
@@ -68,27 +67,28 @@ fn components_of_cluster<'a>(
     all
 }
 
-/// Returns a line for people, such as `history of member 2: failed since TIME: no space left`.
-pub fn describe_component(node: Option<NodeId>, component: &Component) -> String {
+/// Returns a human-readable summary, such as `history of member 2: failed since TIME: no space
+/// left`.
+pub fn describe_component(member_id: Option<MemberId>, component: &Component) -> String {
     let Component {
         name,
         state,
         reason,
         since_ms,
     } = component;
-    let node = node
-        .map(|node| format!(" of member {node}"))
+    let owner = member_id
+        .map(|id| format!(" of member {id}"))
         .unwrap_or_default();
     let separator = if reason.is_empty() { "" } else { ": " };
     format!(
-        "{name}{node}: {} since {}{separator}{reason}",
+        "{name}{owner}: {} since {}{separator}{reason}",
         state.name(),
         rfc3339(UnixMillis(*since_ms))
     )
 }
 
 impl Cluster {
-    /// Updates the components of this node, and collects its health.
+    /// Refreshes this member's components and returns its health.
     pub fn health(&self) -> Health {
         let disk = disk_space(&self.inner.data);
         self.update_components(disk);
@@ -98,7 +98,7 @@ impl Cluster {
             log_bytes: std::fs::metadata(self.inner.data.join(LOG_FILE))
                 .map_or(0, |file| file.len()),
             quarantine: self.quarantine_reason().map(str::to_owned),
-            backups: self.own_backups(),
+            backups: self.local_backup_record(),
             peers: self.peer_statuses(),
             components: self.components().all(),
         }

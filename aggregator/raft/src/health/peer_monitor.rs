@@ -1,5 +1,5 @@
-//! Probes the other members at intervals, to compare clocks and state checksums, and to verify that
-//! this node is still a member.
+//! Periodically probes peers to compare clocks and state checksums, and to verify that this member
+//! still belongs to the cluster.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -7,61 +7,58 @@ use std::time::Duration;
 
 use crate::cluster::Cluster;
 use crate::failure::{Failure, fail};
-use crate::health::state_difference::difference;
+use crate::health::state_difference::find_difference;
 use crate::protocol::peer_info::{MembershipStatus, PeerInfo};
-use crate::protocol::types::NodeId;
-use crate::transport::probe::{PeerStatus, others, probe_peers};
+use crate::protocol::types::MemberId;
+use crate::transport::probe::{PeerStatus, other_members, probe_peers};
 use tokio::sync::watch;
 use tracing::warn;
 
-/// Interval between probes.
-const ROUND_INTERVAL: Duration = Duration::from_secs(5);
+const PROBE_INTERVAL: Duration = Duration::from_secs(5);
 
-/// Interval between probes until a majority has told this node the time. It is shorter than an
-/// election.
-const FIRST_ROUNDS_INTERVAL: Duration = Duration::from_millis(500);
+/// The probe interval until a quorum has reported the time. Shorter than an election.
+const STARTUP_PROBE_INTERVAL: Duration = Duration::from_millis(500);
 
-/// How long the metrics of Raft may take to show an entry that this node has stored.
+/// How long a stored entry can take to appear in the Raft metrics.
 const METRICS_DELAY_MAX: Duration = Duration::from_secs(2);
 
 pub(crate) struct PeerMonitor {
     pub(crate) cluster: Cluster,
-    /// Becomes true after all reachable members have been probed and none of them rejects this
-    /// node.
-    pub(crate) is_known: watch::Sender<bool>,
+    /// Set once all reachable peers have been probed and none has rejected this member.
+    pub(crate) membership_verified: watch::Sender<bool>,
     pub(crate) failure: Arc<watch::Sender<Option<Failure>>>,
 }
 
 impl PeerMonitor {
-    /// Probes the other members until the node stops or one of them rejects it.
+    /// Probes peers until shutdown, or until a peer rejects this member.
     pub(crate) async fn run(self) {
         let inner = &self.cluster.inner;
         loop {
-            let members = others(&inner.raft, inner.node).await;
-            let round = probe_peers(&inner.peers, members).await;
-            self.cluster.compare_clocks(&round);
-            self.compare_states(&round);
-            self.record_applied(&round);
+            let members = other_members(&inner.raft, inner.member_id).await;
+            let probes = probe_peers(&inner.peers, members).await;
+            self.cluster.compare_clocks(&probes);
+            self.compare_states(&probes);
+            self.record_applied(&probes);
 
-            let objection = match round
+            let stop_reason = match probes
                 .iter()
-                .find_map(|(node, it)| self.objection(*node, it))
+                .find_map(|(id, status)| self.rejection_reason(*id, status))
             {
-                Some(objection) => Some(objection),
-                None => self.find_lost_entries(&round).await,
+                Some(reason) => Some(reason),
+                None => self.find_lost_entries(&probes).await,
             };
-            *inner.peer_statuses.lock() = round;
+            *inner.peer_statuses.lock() = probes;
 
-            // A rejected node must not vote while its process stops.
-            self.is_known.send_replace(objection.is_none());
-            if let Some(reason) = objection {
+            // A rejected member must not vote while it shuts down.
+            self.membership_verified.send_replace(stop_reason.is_none());
+            if let Some(reason) = stop_reason {
                 return fail(&self.failure, &Failure::removed(reason));
             }
 
             let interval = if self.cluster.has_agreed_time() {
-                ROUND_INTERVAL
+                PROBE_INTERVAL
             } else {
-                FIRST_ROUNDS_INTERVAL
+                STARTUP_PROBE_INTERVAL
             };
             tokio::select! {
                 () = tokio::time::sleep(interval) => {}
@@ -70,90 +67,99 @@ impl PeerMonitor {
         }
     }
 
-    /// Remembers how far the other members have come, for [`PeerInfo::requester_had_index`].
-    fn record_applied(&self, responses: &BTreeMap<NodeId, PeerStatus>) {
+    /// Records each peer's highest applied index, for [`PeerInfo::requester_stored_index`].
+    fn record_applied(&self, responses: &BTreeMap<MemberId, PeerStatus>) {
         let mut applied = self.cluster.inner.applied_by_peers.lock();
 
-        applied.retain(|node, _| responses.contains_key(node));
-        for peer in self.fellow_members(responses) {
-            let highest = applied.entry(peer.node).or_default();
+        applied.retain(|id, _| responses.contains_key(id));
+        for peer in self.confirmed_peers(responses) {
+            let highest = applied.entry(peer.member_id).or_default();
             *highest = peer.applied_index.unwrap_or(0).max(*highest);
         }
     }
 
-    /// Returns why this node must stop, if it lacks entries that it has had. Its disk or machine was
-    /// then reverted to a snapshot. It has forgotten votes and entries on which a quorum relies, so
-    /// it could help to elect a leader that lacks acked alerts.
-    async fn find_lost_entries(&self, responses: &BTreeMap<NodeId, PeerStatus>) -> Option<String> {
-        let had = self
-            .fellow_members(responses)
-            .filter_map(|peer| peer.requester_had_index)
+    /// Returns a reason to stop if entries that this member once stored are missing, which means
+    /// its disk or machine was reverted to a snapshot. Having lost votes and entries that a quorum
+    /// relies on, it could help elect a leader that is missing acked alerts.
+    async fn find_lost_entries(
+        &self,
+        responses: &BTreeMap<MemberId, PeerStatus>,
+    ) -> Option<String> {
+        let expected_index = self
+            .confirmed_peers(responses)
+            .filter_map(|peer| peer.requester_stored_index)
             .max()?;
 
-        // The metrics can lag behind the log for the duration of some writes.
+        // The metrics can lag a few writes behind the log.
         let raft = &self.cluster.inner.raft;
         raft.with_raft_state(|_| ()).await.ok()?;
-        let waiting = raft.wait(Some(METRICS_DELAY_MAX));
-        drop(waiting.log_index_at_least(Some(had), "own log").await);
-        let has = raft.metrics().borrow().last_log_index.unwrap_or(0);
+        let wait = raft.wait(Some(METRICS_DELAY_MAX));
+        drop(
+            wait.log_index_at_least(Some(expected_index), "local log")
+                .await,
+        );
+        let last_index = raft.metrics().borrow().last_log_index.unwrap_or(0);
 
-        let node = self.cluster.node();
-        (has < had).then(|| {
+        let member_id = self.cluster.member_id();
+        (last_index < expected_index).then(|| {
             format!(
-                "node {node} was reverted to an earlier state: its log ends at entry {has}, but it had stored entry \
-                 {had}, so it has lost its vote; delete its data directory, add it as a new node with `tiercelctl \
-                 cluster add`, then run `tiercelctl cluster replace {node} --with NEW`"
+                "member {member_id} was reverted to an earlier state: its log ends at entry \
+                 {last_index}, but it had stored entry {expected_index}, so it can no longer vote; \
+                 delete its data directory, add it as a new member with `tiercelctl cluster add`, \
+                 then run `tiercelctl cluster replace {member_id} --with NEW`"
             )
         })
     }
 
-    /// Returns the responses of the nodes that count this node as a member of their own cluster.
-    fn fellow_members<'a>(
+    /// Returns the responses from peers that recognize this member as part of their cluster.
+    fn confirmed_peers<'a>(
         &self,
-        responses: &'a BTreeMap<NodeId, PeerStatus>,
+        responses: &'a BTreeMap<MemberId, PeerStatus>,
     ) -> impl Iterator<Item = &'a PeerInfo> {
-        responses.iter().filter_map(|(node, status)| {
+        responses.iter().filter_map(|(id, status)| {
             let peer = status.response.as_ref().ok()?;
-            (peer.node == *node && peer.membership_status == MembershipStatus::Member)
+            (peer.member_id == *id && peer.membership_status == MembershipStatus::Member)
                 .then_some(peer)
         })
     }
 
-    /// Quarantines this node if a majority of the voters agrees on another state.
-    fn compare_states(&self, responses: &BTreeMap<NodeId, PeerStatus>) {
-        let local_node = &self.cluster.inner.peers.local_node;
-        let own = PeerInfo {
-            node: local_node.node,
-            cluster: local_node.cluster(),
+    /// Quarantines this member if a quorum agrees on a different state.
+    fn compare_states(&self, responses: &BTreeMap<MemberId, PeerStatus>) {
+        let local_member = &self.cluster.inner.peers.local_member;
+        let local_info = PeerInfo {
+            member_id: local_member.member_id,
+            cluster: local_member.cluster(),
             version: env!("CARGO_PKG_VERSION").to_owned(),
-            checksums: local_node.state.divergence.checksums(),
+            checksums: local_member.state.divergence.checksums(),
             ..PeerInfo::default()
         };
-        let Some(difference) = difference(&own, responses) else {
+        let Some(difference) = find_difference(&local_info, responses) else {
             return;
         };
 
         let metrics = self.cluster.inner.raft.metrics().borrow().clone();
         let voters = metrics.membership_config.membership().voter_ids().collect();
 
-        // There is no objection if this node belongs to the majority, or if no majority agrees.
-        match difference.objection(local_node.node, &voters) {
-            Some(reason) => local_node.state.divergence.quarantine(&reason),
+        // Only warn if this member is in the majority or there is no majority.
+        match difference.quarantine_reason(local_member.member_id, &voters) {
+            Some(reason) => local_member.state.divergence.quarantine(&reason),
             None => warn!(%difference, "state checksums differ"),
         }
     }
 
-    /// Returns why this node must stop, if the peer rejects its membership.
-    fn objection(&self, peer: NodeId, peer_status: &PeerStatus) -> Option<String> {
+    /// Returns a reason to stop if the peer rejects this member.
+    fn rejection_reason(&self, peer: MemberId, peer_status: &PeerStatus) -> Option<String> {
         let peer_info = peer_status.response.as_ref().ok()?;
-        if peer_info.node != peer {
+        if peer_info.member_id != peer {
             warn!(
                 peer,
-                found = peer_info.node,
-                "another node responds at the address of a member"
+                found = peer_info.member_id,
+                "a different member responded at the peer's address"
             );
             return None;
         }
-        peer_info.membership_status.objection(self.cluster.node())
+        peer_info
+            .membership_status
+            .stop_reason(self.cluster.member_id())
     }
 }

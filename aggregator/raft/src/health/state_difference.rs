@@ -1,8 +1,8 @@
-//! Compares the state checksums of the members. A node is wrong, whatever the cause, if a majority
-//! of the voters agrees on a state that differs from the node's state.
+//! Compares state checksums across members. If a quorum agrees on a state, any member with a
+//! different state is considered wrong, whatever the cause.
 
 use crate::protocol::peer_info::{PeerInfo, StateChecksum};
-use crate::protocol::types::NodeId;
+use crate::protocol::types::MemberId;
 use crate::quorum::majority;
 use crate::transport::probe::PeerStatus;
 use std::collections::{BTreeMap, BTreeSet};
@@ -13,24 +13,29 @@ use std::fmt;
 pub(crate) struct Difference {
     /// Log index of the checksums.
     pub(crate) log_index: u64,
-    /// Nodes grouped by checksum, the largest group first.
-    pub(crate) groups: Vec<BTreeSet<NodeId>>,
+    /// Members grouped by checksum, largest group first.
+    pub(crate) groups: Vec<BTreeSet<MemberId>>,
 }
 
 impl Difference {
-    /// Returns why `node` must be quarantined, if a majority of the voters agrees on another state.
-    pub(crate) fn objection(&self, node: NodeId, voters: &BTreeSet<NodeId>) -> Option<String> {
+    /// Returns a reason to quarantine `member_id` if a quorum agrees on a different state.
+    pub(crate) fn quarantine_reason(
+        &self,
+        member_id: MemberId,
+        voters: &BTreeSet<MemberId>,
+    ) -> Option<String> {
         let majority_group = self
             .groups
             .iter()
             .find(|group| group.intersection(voters).count() >= majority(voters.len()))?;
-        if majority_group.contains(&node) {
+        if majority_group.contains(&member_id) {
             return None;
         }
         Some(format!(
-            "the state of node {node} differs from that of {} since log index {} or earlier: add a new node with `tiercelctl cluster add`, \
-             then run `tiercelctl cluster replace {node} --with NEW`; keep the data directory of node {node} to find the cause",
-            named(majority_group),
+            "member {member_id}'s state diverged from {} at or before log index {}: add a new member \
+             with `tiercelctl cluster add`, then run `tiercelctl cluster replace {member_id} --with \
+             NEW`; keep member {member_id}'s data directory for debugging",
+            format_members(majority_group),
             self.log_index,
         ))
     }
@@ -38,54 +43,54 @@ impl Difference {
 
 impl fmt::Display for Difference {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let groups: Vec<String> = self.groups.iter().map(named).collect();
+        let groups: Vec<String> = self.groups.iter().map(format_members).collect();
         write!(
             formatter,
-            "the states of {} differ since log index {} or earlier",
+            "state diverged between {} at or before log index {}",
             groups.join(" and "),
             self.log_index
         )
     }
 }
 
-/// Formats node IDs, for example as `nodes 1, 3`.
-fn named(nodes: &BTreeSet<NodeId>) -> String {
-    let names: Vec<String> = nodes.iter().map(ToString::to_string).collect();
+/// Formats member IDs, such as `members 1, 3`.
+fn format_members(members: &BTreeSet<MemberId>) -> String {
+    let ids: Vec<String> = members.iter().map(ToString::to_string).collect();
     format!(
-        "node{} {}",
-        if names.len() == 1 { "" } else { "s" },
-        names.join(", ")
+        "member{} {}",
+        if ids.len() == 1 { "" } else { "s" },
+        ids.join(", ")
     )
 }
 
-/// Returns the last log index at which members that are not quarantined have different states, with
-/// the groups of members that agree there, the largest first.
-pub(crate) fn difference(
-    own: &PeerInfo,
-    nodes: &BTreeMap<NodeId, PeerStatus>,
+/// Finds the latest log index at which members' states differ, ignoring quarantined members.
+pub(crate) fn find_difference(
+    local_info: &PeerInfo,
+    probes: &BTreeMap<MemberId, PeerStatus>,
 ) -> Option<Difference> {
-    let comparable =
-        |peer_info: &&PeerInfo| peer_info.quarantine.is_none() && peer_info.cluster == own.cluster;
+    let comparable = |peer_info: &&PeerInfo| {
+        peer_info.quarantine.is_none() && peer_info.cluster == local_info.cluster
+    };
 
-    // A response is ignored if another node than the expected one has sent it.
-    let others = nodes.iter().filter_map(|(node, peer_status)| {
+    // Ignore responses from the wrong member.
+    let others = probes.iter().filter_map(|(id, peer_status)| {
         peer_status
             .response
             .as_ref()
             .ok()
-            .filter(|peer_info| peer_info.node == *node && *node != own.node)
+            .filter(|peer_info| peer_info.member_id == *id && *id != local_info.member_id)
     });
 
-    // The nodes by log index and by their checksum at that index.
-    let mut states: BTreeMap<u64, BTreeMap<&str, BTreeSet<NodeId>>> = BTreeMap::new();
-    for peer_info in others.chain([own]).filter(comparable) {
+    // Group members by log index, then by checksum.
+    let mut states: BTreeMap<u64, BTreeMap<&str, BTreeSet<MemberId>>> = BTreeMap::new();
+    for peer_info in others.chain([local_info]).filter(comparable) {
         for StateChecksum { log_index, sha256 } in &peer_info.checksums {
             states
                 .entry(*log_index)
                 .or_default()
                 .entry(sha256)
                 .or_default()
-                .insert(peer_info.node);
+                .insert(peer_info.member_id);
         }
     }
 
@@ -104,9 +109,9 @@ mod tests {
 
     use super::*;
 
-    fn peer_info(node: NodeId, checksums: &[(u64, &str)]) -> PeerInfo {
+    fn peer_info(member_id: MemberId, checksums: &[(u64, &str)]) -> PeerInfo {
         let text = format!(
-            r#"{{"node": {node}, "name": "n", "disk": "{}", "version": "1"}}"#,
+            r#"{{"member_id": {member_id}, "name": "n", "disk": "{}", "version": "1"}}"#,
             uuid::Uuid::nil()
         );
         let checksums = checksums.iter().map(|(log_index, sum)| StateChecksum {
@@ -119,13 +124,13 @@ mod tests {
         }
     }
 
-    /// Returns the difference that node 1 detects among three voters.
-    fn found(nodes: [PeerInfo; 3]) -> Option<Difference> {
-        let [own, others @ ..] = nodes;
-        let response = others.map(|peer_info| {
-            let node = peer_info.node;
+    /// Returns the difference that member 1 detects among three voters.
+    fn detect(members: [PeerInfo; 3]) -> Option<Difference> {
+        let [local_info, others @ ..] = members;
+        let probes = others.map(|peer_info| {
+            let member_id = peer_info.member_id;
             (
-                node,
+                member_id,
                 PeerStatus {
                     response: Ok(peer_info),
                     round_trip: Duration::ZERO,
@@ -133,48 +138,56 @@ mod tests {
                 },
             )
         });
-        difference(&own, &response.into())
+        find_difference(&local_info, &probes.into())
     }
 
-    fn is_out(found: Option<&Difference>, node: NodeId) -> bool {
-        found.is_some_and(|difference| difference.objection(node, &[1, 2, 3].into()).is_some())
+    fn is_quarantined(detected: Option<&Difference>, member_id: MemberId) -> bool {
+        detected.is_some_and(|difference| {
+            difference
+                .quarantine_reason(member_id, &[1, 2, 3].into())
+                .is_some()
+        })
     }
 
     #[test]
     fn only_member_that_differs_from_a_quorum_is_quarantined() {
-        let same = [1, 2, 3].map(|node| peer_info(node, &[(10, "a"), (20, "b")]));
-        assert_eq!(found(same.clone()), None);
+        let same = [1, 2, 3].map(|id| peer_info(id, &[(10, "a"), (20, "b")]));
+        assert_eq!(detect(same.clone()), None);
         let [_, two, three] = same.clone();
-        let difference = found([peer_info(1, &[(10, "a"), (20, "x")]), two.clone(), three]);
-        assert!(is_out(difference.as_ref(), 1) && !is_out(difference.as_ref(), 2));
-        let reason = difference.unwrap().objection(1, &[1, 2, 3].into()).unwrap();
+        let difference = detect([peer_info(1, &[(10, "a"), (20, "x")]), two.clone(), three]);
+        assert!(is_quarantined(difference.as_ref(), 1) && !is_quarantined(difference.as_ref(), 2));
+        let reason = difference
+            .unwrap()
+            .quarantine_reason(1, &[1, 2, 3].into())
+            .unwrap();
         assert!(
             reason.starts_with(
-                "the state of node 1 differs from that of nodes 2, 3 since log index 20"
+                "member 1's state diverged from members 2, 3 at or before log index 20"
             ),
             "{reason}"
         );
 
-        // Node 3 has no checksum for index 20. Nodes 1 and 2 differ, but neither has a majority.
+        // Member 3 has no checksum for index 20. Members 1 and 2 differ, but neither has a
+        // majority.
         let behind = peer_info(3, &[(15, "c")]);
-        let difference = found([peer_info(1, &[(20, "x")]), two.clone(), behind]);
+        let difference = detect([peer_info(1, &[(20, "x")]), two.clone(), behind]);
         assert!(
             difference.is_some()
-                && !is_out(difference.as_ref(), 1)
-                && !is_out(difference.as_ref(), 2)
+                && !is_quarantined(difference.as_ref(), 1)
+                && !is_quarantined(difference.as_ref(), 2)
         );
     }
 
     #[test]
-    fn nodes_in_quarantine_have_no_say() {
+    fn quarantined_members_do_not_count_toward_quorum() {
         let two = peer_info(2, &[(20, "b")]);
         let one = peer_info(1, &[(20, "x")]);
         let quarantined = PeerInfo {
             quarantine: Some("why".to_owned()),
             ..peer_info(3, &[(20, "b")])
         };
-        assert!(!is_out(
-            found([one.clone(), two.clone(), quarantined]).as_ref(),
+        assert!(!is_quarantined(
+            detect([one.clone(), two.clone(), quarantined]).as_ref(),
             1
         ));
         let newer = PeerInfo {
@@ -182,8 +195,8 @@ mod tests {
             ..peer_info(3, &[(20, "b")])
         };
         assert!(
-            is_out(found([one, two, newer]).as_ref(), 1),
-            "a member of another release has a say"
+            is_quarantined(detect([one, two, newer]).as_ref(), 1),
+            "a member running a different release should still count"
         );
     }
 }

@@ -1,4 +1,4 @@
-//! Errors of the log.
+//! Raft log errors.
 
 use std::path::{Path, PathBuf};
 
@@ -6,13 +6,12 @@ use tiercel_disk::DiskError;
 use tiercel_proto::error::Chain;
 use tiercel_state::codec::UnknownFormat;
 
-/// What an operator can do about a log that cannot be used.
-const NEXT_STEP: &str = "replace this node with `tiercelctl cluster replace`; if the cluster has no other node, restore a \
-                         backup, or accept the loss of everything after the last snapshot with `tiercel-aggregator \
-                         recover --force-new-cluster --lost-log`";
+/// How to recover from an unusable log.
+const NEXT_STEP: &str = "replace this member with `tiercelctl cluster replace`; if it is the only member, restore a \
+     backup, or accept the loss of everything since the last snapshot with `tiercel-aggregator \
+     recover --force-new-cluster --lost-log`";
 
-/// A failed log operation. The node must stop after it, because a node with an unreliable log must
-/// not vote.
+/// A failed log operation. Always fatal, because a member with an unreliable log must not vote.
 #[derive(Debug, thiserror::Error)]
 pub enum LogError {
     /// The log file could not be opened or created.
@@ -26,28 +25,29 @@ pub enum LogError {
     #[error("log {} is missing or empty, but {} exists; {NEXT_STEP}", path.display(), evidence.display())]
     Lost {
         path: PathBuf,
-        /// A file that proves that a log existed, because a node creates it only after its log.
+        /// A file that is only ever created after the log.
         evidence: PathBuf,
     },
-    #[error("log {} is damaged: {fault}; {NEXT_STEP}", path.display())]
+    #[error("log {} is corrupt: {reason}; {NEXT_STEP}", path.display())]
     Corrupt {
         path: PathBuf,
-        /// Description of the damage.
-        fault: String,
+        /// Description of the corruption.
+        reason: String,
     },
-    /// The data directory belongs to another node.
-    #[error("failed to open log {}: it belongs to member {found}, but member.id is {expected}; set member.id to {found}, or data_dir to the directory of member {expected}", path.display())]
-    OtherNode {
+    /// The data directory belongs to another member.
+    #[error("failed to open log {}: it belongs to member {found}, but member.id is {expected}; set \
+         member.id to {found}, or point data_dir at member {expected}'s directory", path.display())]
+    WrongMember {
         path: PathBuf,
         found: u64,
-        /// Node ID in the configuration.
+        /// The configured member ID.
         expected: u64,
     },
-    /// The log contains entries in a format that this release does not read.
+    /// The log contains entries in a format that this release can't read.
     #[error("failed to open log {}: {reason}", path.display())]
     UnknownFormat {
         path: PathBuf,
-        /// Says which release can read the log.
+        /// Identifies the release that can read the log.
         reason: UnknownFormat,
     },
     /// An entry is missing between two others.
@@ -57,11 +57,12 @@ pub enum LogError {
         /// Index of the first missing entry.
         missing: u64,
     },
-    /// The log lacks its latest writes, or was replaced by the log of another node.
-    #[error("log {} is an older copy or belongs to another node: its last entries are missing; {NEXT_STEP}", path.display())]
+    /// The log is missing its latest writes, or was replaced with another member's log.
+    #[error("log {} is an older copy or belongs to another member: its last entries are missing; \
+         {NEXT_STEP}", path.display())]
     Reverted { path: PathBuf },
-    /// The write marker of the log could not be opened.
-    #[error("failed to open write marker of log {}", path.display())]
+    /// The log's write marker could not be opened.
+    #[error("failed to open write marker for log {}", path.display())]
     WriteMarker {
         path: PathBuf,
         #[source]
@@ -85,7 +86,7 @@ pub enum LogError {
         #[source]
         source: DiskError,
     },
-    /// A write to the log failed. Contains the whole text, because all pending jobs get the same
+    /// A log write failed. Holds the formatted message, because every pending job gets the same
     /// error.
     #[error("{0}")]
     Failed(String),
@@ -112,13 +113,13 @@ pub enum LogError {
         source: postcard::Error,
     },
     /// An entry or value in the log does not match its checksum.
-    #[error("{what} is damaged: checksum mismatch")]
-    Damaged {
+    #[error("{what} is corrupt: checksum mismatch")]
+    ChecksumMismatch {
         /// Description of the entry or value.
         what: String,
     },
-    /// The writer has stopped, usually after a failed write. It is unknown which bytes of such a
-    /// write are on disk, so all later writes are rejected.
+    /// The writer has stopped, usually after a failed write. There is no way to know how much of
+    /// that write reached the disk, so all later writes are rejected.
     #[error("log writer stopped after a failed write")]
     Stopped,
 }
@@ -136,32 +137,34 @@ impl LogError {
         }
     }
 
-    /// Returns a function that adds the path to an error that occurred while the log was opened. At
-    /// that time, anything that cannot be read means that the log is corrupt.
+    /// Returns a function that adds the path to errors from opening the log. At that stage, any
+    /// read failure means the log is corrupt.
     pub(super) fn while_opening(path: &Path) -> impl Fn(Self) -> Self {
         let path = path.to_owned();
         move |error| {
             if let Self::Write {
-                source: DiskError::Damaged(fault),
+                source: DiskError::Corrupt(reason),
             }
             | Self::Open {
-                source: DiskError::Damaged(fault),
+                source: DiskError::Corrupt(reason),
                 ..
             } = error
             {
                 Self::Corrupt {
                     path: path.clone(),
-                    fault,
+                    reason,
                 }
             } else if let Self::Write { source } = error {
                 Self::Open {
                     path: path.clone(),
                     source,
                 }
-            } else if let Self::Read { .. } | Self::Decode { .. } | Self::Damaged { .. } = error {
+            } else if let Self::Read { .. } | Self::Decode { .. } | Self::ChecksumMismatch { .. } =
+                error
+            {
                 Self::Corrupt {
                     path: path.clone(),
-                    fault: Chain(&error).to_string(),
+                    reason: Chain(&error).to_string(),
                 }
             } else {
                 error
@@ -169,7 +172,7 @@ impl LogError {
         }
     }
 
-    /// Describes a failed write to the log with this path.
+    /// Describes a failed write to the log at `path`.
     pub(super) fn describe_write(&self, path: &Path) -> String {
         if let Self::Write { source } = self {
             format!("failed to write log {}: {source}", path.display())

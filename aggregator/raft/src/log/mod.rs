@@ -1,7 +1,7 @@
-//! The log on disk: one file and one writer thread, which makes all pending writes durable with one
+//! The on-disk Raft log: one file, and one writer thread that batches pending writes into a single
 //! fsync.
 
-/// File name of the log in the data directory.
+/// The log's filename in the data directory.
 pub(crate) const LOG_FILE: &str = "log.redb";
 
 mod error;
@@ -16,9 +16,9 @@ mod writer;
 pub use error::LogError;
 pub use reader::LogReader;
 pub use store::LogStore;
-pub(crate) use store::{assign_log, log_owner, renew_log};
+pub(crate) use store::{assign_log, log_owner, reset_log};
 pub use tables::LogOwner;
-pub(crate) use write_marker::path_of as marker_path;
+pub(crate) use write_marker::marker_path;
 pub use write_stats::WRITE_BUCKETS_SECONDS;
 pub(crate) use write_stats::WriteStats;
 pub use writer::Writer;

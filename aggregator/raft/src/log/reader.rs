@@ -13,8 +13,8 @@ use super::tail::Tail;
 use crate::blocking::blocking;
 use crate::protocol::types::{Entry, LogId, StorageError, TypeConfig};
 
-/// Maximum size of one append to a peer. The peer must receive, write and confirm it within one
-/// heartbeat interval, or it is sent again; it is also far below the maximum message size.
+/// Maximum size of one append to a peer. The peer must receive, write and acknowledge it within one
+/// heartbeat interval, or it is resent. This is also well below the maximum message size.
 const APPEND_BYTES_MAX: usize = 1 << 20;
 
 /// Reads the log while the writer appends to it. Clones share the same log.
@@ -25,8 +25,8 @@ pub struct LogReader {
 }
 
 impl LogReader {
-    /// Returns the log ID of the entry at `index`. Of the purged entries, only the last one still
-    /// has a log ID.
+    /// Returns the log ID of the entry at `index`. Purged entries have no log ID, except for the
+    /// last one.
     pub(super) async fn log_id_at(&self, index: u64) -> Result<Option<LogId>, StorageError> {
         let purged = self.tail.lock().purged();
         if purged.is_some_and(|purged| purged.index == index) {
@@ -39,8 +39,8 @@ impl LogReader {
             .map(|entry| entry.log_id))
     }
 
-    /// Reads the entries from `start` to before `end`. With a `bytes_max` other than `usize::MAX`,
-    /// it may return only the first entries of the range.
+    /// Reads the entries in `start..end`. Unless `bytes_max` is `usize::MAX`, this may return only
+    /// a prefix of the range.
     async fn read(
         &self,
         start: u64,
@@ -49,26 +49,25 @@ impl LogReader {
     ) -> Result<Vec<Entry>, StorageError> {
         let mut entries = Vec::new();
         let mut next = start;
-        // Older entries are in the file and newer ones in memory. Entries can be evicted from
-        // memory during this loop, so each part is located anew.
+        // Older entries are in the file and newer ones in memory. Entries can be evicted while this
+        // loop runs, so look up the location on every iteration.
         while next < end {
             let part = self.locate(next, end);
-            // `None` means that the part was just evicted. The next round finds it in the file.
-            let Some(read) = self.read_part(&part, bytes_max).await? else {
+            // `None` means the part was just evicted. The next iteration finds it in the file.
+            let Some(part_entries) = self.read_part(&part, bytes_max).await? else {
                 continue;
             };
 
-            let last = read.last().map(|entry| entry.log_id.index);
-            entries.extend(read);
+            let last = part_entries.last().map(|entry| entry.log_id.index);
+            entries.extend(part_entries);
             next = match (last, part) {
                 (Some(last), _) => last + 1,
-                // The file contains no entry of this part: all have been purged.
+                // Every entry in this part has been purged.
                 (None, Part::InFile(indexes)) => indexes.end() + 1,
                 (None, Part::InMemory { .. }) => break,
             };
 
-            // The limit applies to each part separately, so a limited read must not add a second
-            // part.
+            // The limit applies per part, so a limited read must stop after the first.
             if bytes_max != usize::MAX && !entries.is_empty() {
                 break;
             }
@@ -76,7 +75,7 @@ impl LogReader {
         Ok(entries)
     }
 
-    /// Returns whether the first entries of a range are in the file or in memory.
+    /// Returns the first part of `start..end` that is entirely in the file or entirely in memory.
     fn locate(&self, start: u64, end: u64) -> Part {
         let tail = self.tail.lock();
         let end = end.min(tail.last().map_or(0, |last| last.index + 1));
@@ -88,7 +87,7 @@ impl LogReader {
         }
     }
 
-    /// Reads a part; `None` if its entries were evicted from memory meanwhile.
+    /// Reads a part, or returns `None` if it has since been evicted from memory.
     async fn read_part(
         &self,
         part: &Part,
@@ -100,8 +99,8 @@ impl LogReader {
                 let tables = self.tables.clone();
                 let indexes = indexes.clone();
                 let start = *indexes.start();
-                let reading = blocking(move || tables.read(indexes, bytes_max)).await;
-                let entries = reading
+                let result = blocking(move || tables.read(indexes, bytes_max)).await;
+                let entries = result
                     .unwrap_or(Err(LogError::Stopped))
                     .map_err(|error| StorageIOError::read_log_at_index(start, &error))?;
                 Ok(Some(entries))
@@ -134,11 +133,11 @@ impl RaftLogReader<TypeConfig> for LogReader {
         self.read(start, end, usize::MAX).await
     }
 
-    /// Returns consecutive entries that begin at `start`, or nothing if `start` is purged.
+    /// Returns consecutive entries from `start`, or nothing if `start` was purged.
     ///
-    /// In openraft 0.9, a former leader can still replicate for a moment while its log is being
-    /// purged. Neither side checks that the entries begin at `start`. Without this check, the
-    /// follower would skip the purged entries.
+    /// In openraft 0.9, a former leader can briefly keep replicating while its log is being purged,
+    /// and neither side checks that the first entry is `start`. Without this check, the follower
+    /// would skip the purged entries.
     async fn limited_get_log_entries(
         &mut self,
         start: u64,

@@ -1,4 +1,4 @@
-//! The log storage for openraft.
+//! Log storage for openraft.
 
 use std::io;
 use std::path::Path;
@@ -16,21 +16,21 @@ use super::error::LogError;
 use super::reader::LogReader;
 use super::tables::{LogOwner, Tables, encode_entry, entry_format};
 use super::tail::Tail;
-use super::write_marker::path_of as marker_path;
+use super::write_marker::marker_path;
 use super::write_stats::{WriteRecorder, WriteStats};
 use super::writer::{Done, Job, Writer};
-use crate::protocol::types::{Entry, LogId, NodeId, StorageError, TypeConfig, Vote};
+use crate::protocol::types::{Entry, LogId, MemberId, StorageError, TypeConfig, Vote};
 
-/// Maximum number of jobs in the queue of the writer. openraft waits for each of its appends, so
-/// there are never more than a few.
-const JOBS_WAITING_MAX: usize = 1024;
+/// Capacity of the writer's queue. openraft waits for each append, so only a few jobs are ever
+/// queued.
+const QUEUED_JOBS_MAX: usize = 1024;
 
-/// The log of this node. Clones share the same file and writer.
+/// This member's log. Clones share the same file and writer.
 #[derive(Debug, Clone)]
 pub struct LogStore {
     reader: LogReader,
     jobs: SyncSender<Job>,
-    /// Writer thread. It ends after [`Job::Close`], or when all clones are dropped.
+    /// The writer thread, which exits after [`Job::Close`] or when the last clone is dropped.
     writer: Arc<Mutex<Option<JoinHandle<()>>>>,
     disk: Uuid,
     writes: Arc<WriteRecorder>,
@@ -39,35 +39,35 @@ pub struct LogStore {
     last_at_start: Option<LogId>,
 }
 
-/// Returns the owner of the log. Creates the log if it does not exist.
+/// Returns the log's owner, creating the log if necessary.
 pub(crate) fn log_owner(path: &Path) -> Result<LogOwner, LogError> {
     Tables::open(path, None).map(|(_, owner)| owner)
 }
 
-/// Assigns the log to a node that has joined a cluster.
-pub(crate) fn assign_log(path: &Path, node: NodeId) -> Result<(), LogError> {
-    Tables::open(path, Some(node))?.0.set_joined(node)
+/// Assigns the log to a member that has joined a cluster.
+pub(crate) fn assign_log(path: &Path, member_id: MemberId) -> Result<(), LogError> {
+    Tables::open(path, Some(member_id))?.0.set_joined(member_id)
 }
 
-/// Replaces the log with an empty one, for a node that starts a new cluster from a snapshot.
-pub(crate) fn renew_log(
+/// Replaces the log with an empty one, for starting a new cluster from a snapshot.
+pub(crate) fn reset_log(
     path: &Path,
-    node: NodeId,
+    member_id: MemberId,
     disk: Uuid,
     vote: &Vote,
 ) -> Result<(), LogError> {
-    let failed = |source: io::Error| LogError::Replace {
+    let replace_error = |source: io::Error| LogError::Replace {
         path: path.to_owned(),
         source: source.into(),
     };
 
-    let fresh = path.with_extension("new");
-    remove_if_exists(&fresh).map_err(failed)?;
-    Tables::create_new(&fresh, node, disk, vote)?;
-    // The write marker of the old log is removed, because it would make the new log look reverted.
-    remove_if_exists(&marker_path(path)).map_err(failed)?;
+    let new_path = path.with_extension("new");
+    remove_if_exists(&new_path).map_err(replace_error)?;
+    Tables::create_new(&new_path, member_id, disk, vote)?;
+    // Remove the old write marker, which would make the new log look reverted.
+    remove_if_exists(&marker_path(path)).map_err(replace_error)?;
 
-    tiercel_disk::rename_durably(&fresh, path).map_err(failed)
+    tiercel_disk::rename_durably(&new_path, path).map_err(replace_error)
 }
 
 fn remove_if_exists(path: &Path) -> io::Result<()> {
@@ -78,36 +78,39 @@ fn remove_if_exists(path: &Path) -> io::Result<()> {
 }
 
 impl LogStore {
-    /// Opens or creates the log of `node` and starts its writer thread.
-    pub(crate) fn open(path: &Path, node: NodeId) -> Result<Self, LogError> {
-        let (store, writer) = Self::new(Tables::open(path, Some(node))?, path)?;
+    /// Opens or creates a member's log and starts its writer thread.
+    pub(crate) fn open(path: &Path, member_id: MemberId) -> Result<Self, LogError> {
+        let (store, writer) = Self::new(Tables::open(path, Some(member_id))?, path)?;
         store.start(writer)
     }
 
-    /// Opens a log on a disk that is supplied by a test and can fail.
+    /// Opens a log on a test disk that can inject failures.
     #[cfg(test)]
-    pub(crate) fn open_on(disk: impl redb::StorageBackend, node: NodeId) -> Result<Self, LogError> {
-        let (store, writer) = Self::open_idle(disk, node)?;
+    pub(crate) fn open_on(
+        disk: impl redb::StorageBackend,
+        member_id: MemberId,
+    ) -> Result<Self, LogError> {
+        let (store, writer) = Self::open_idle(disk, member_id)?;
         store.start(writer)
     }
 
-    /// Opens a log on a disk that is supplied by a test, without a writer thread. The test calls
-    /// [`Writer::catch_up`] to write pending jobs.
+    /// Opens a log on a test disk without starting the writer thread. Call [`Writer::catch_up`] to
+    /// write pending jobs.
     pub fn open_idle(
         disk: impl redb::StorageBackend,
-        node: NodeId,
+        member_id: MemberId,
     ) -> Result<(Self, Writer), LogError> {
-        Self::new(Tables::open_on(disk, node)?, Path::new("disk of a test"))
+        Self::new(Tables::open_on(disk, member_id)?, Path::new("test disk"))
     }
 
     fn new((tables, owner): (Tables, LogOwner), path: &Path) -> Result<(Self, Writer), LogError> {
-        let found = tables.inspect(path)?;
+        let contents = tables.inspect(path)?;
         let tables = Arc::new(tables);
-        let tail = Tail::new(&found);
+        let tail = Tail::new(&contents);
         let last_at_start = tail.last();
         let tail = Arc::new(Mutex::new(tail));
 
-        let (sender, jobs) = sync_channel(JOBS_WAITING_MAX);
+        let (sender, jobs) = sync_channel(QUEUED_JOBS_MAX);
         let writes = Arc::new(WriteRecorder::register());
         let writer = Writer::new(path, tables.clone(), tail.clone(), jobs, writes.clone());
 
@@ -117,8 +120,8 @@ impl LogStore {
             writer: Arc::default(),
             disk: owner.disk,
             writes,
-            vote: found.vote,
-            committed: found.committed,
+            vote: contents.vote,
+            committed: contents.committed,
             last_at_start,
         };
         Ok((store, writer))
@@ -133,12 +136,12 @@ impl LogStore {
         Ok(self)
     }
 
-    /// Returns the statistics of log writes.
-    pub(crate) fn writes(&self) -> WriteStats {
+    /// Returns log write statistics.
+    pub(crate) fn write_stats(&self) -> WriteStats {
         self.writes.stats()
     }
 
-    /// Returns the disk ID, by which peers recognise this log.
+    /// Returns the disk ID, which identifies this log to peers.
     pub fn disk(&self) -> Uuid {
         self.disk
     }
@@ -153,7 +156,7 @@ impl LogStore {
         self.reader.log_id_at(index).await
     }
 
-    /// Returns the log ID of the last entry at the time when the log was opened.
+    /// Returns the ID of the entry that was last when the log was opened.
     pub(crate) fn last_at_start(&self) -> Option<LogId> {
         self.last_at_start
     }
@@ -168,21 +171,21 @@ impl LogStore {
         self.tail().appended_bytes()
     }
 
-    /// Plans a purge in small steps, and returns the last index of each step. The purge ends when
-    /// at most `bytes_kept_max` bytes remain, or at the index `through_max`.
+    /// Splits a purge into small steps and returns the last index of each. The purge stops at
+    /// `through_max`, or once at most `bytes_kept_max` bytes remain.
     pub(crate) fn purge_points(&self, bytes_kept_max: u64, through_max: u64) -> Vec<u64> {
         self.tail().purge_points(bytes_kept_max, through_max)
     }
 
-    /// Writes all pending jobs and waits until the writer thread has ended.
+    /// Writes all pending jobs and waits for the writer thread to exit.
     pub(crate) async fn close(&self) -> Result<(), LogError> {
-        let written = self.write(|done| Job::Close { done }).await;
+        let result = self.write(|done| Job::Close { done }).await;
         let writer = self.writer.lock().take();
         if let Some(writer) = writer {
             let joined = tokio::task::spawn_blocking(move || writer.join()).await;
-            return written.and(joined.ok().and_then(Result::ok).ok_or(LogError::Stopped));
+            return result.and(joined.ok().and_then(Result::ok).ok_or(LogError::Stopped));
         }
-        written
+        result
     }
 
     fn tail(&self) -> MutexGuard<'_, Tail> {
@@ -198,8 +201,8 @@ impl LogStore {
     fn send(&self, job: Job) -> Result<(), LogError> {
         match self.jobs.try_send(job) {
             Ok(()) => Ok(()),
-            // The queue cannot be full as long as openraft waits for its appends. If it is full
-            // nevertheless, the node stops, because blocking openraft here would not be safe.
+            // The queue can't fill up as long as openraft waits for its appends. If it does anyway,
+            // stop the member, because it isn't safe to block openraft here.
             Err(TrySendError::Full(_) | TrySendError::Disconnected(_)) => Err(LogError::Stopped),
         }
     }
@@ -246,8 +249,8 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         Ok(self.committed)
     }
 
-    /// Adds entries to the part of the log that is in memory (the tail), and queues them for the
-    /// writer thread. That thread reports through `flushed` when the entries are on disk.
+    /// Adds entries to the in-memory tail and queues them for the writer thread, which signals
+    /// `flushed` once they are on disk.
     async fn append<I>(
         &mut self,
         entries: I,
@@ -260,9 +263,9 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         let mut encoded = Vec::new();
         let mut newest_format = 0;
         for entry in entries {
-            let format_of_entry = entry_format(&entry)
+            let format = entry_format(&entry)
                 .map_err(|error| StorageIOError::write_log_entry(entry.log_id, &error))?;
-            newest_format = newest_format.max(format_of_entry);
+            newest_format = newest_format.max(format);
 
             let bytes = encode_entry(&entry)
                 .map_err(|error| StorageIOError::write_log_entry(entry.log_id, &error))?;
@@ -287,14 +290,14 @@ impl RaftLogStorage<TypeConfig> for LogStore {
             None => None,
         };
         self.tail().truncate(first, before);
-        let written = self.write(|done| Job::Truncate { first, done }).await;
-        Ok(written.map_err(|error| StorageIOError::write_logs(&error))?)
+        let result = self.write(|done| Job::Truncate { first, done }).await;
+        Ok(result.map_err(|error| StorageIOError::write_logs(&error))?)
     }
 
     async fn purge(&mut self, through: LogId) -> Result<(), StorageError> {
         self.tail().purge(through);
-        let written = self.write(|done| Job::Purge { through, done }).await;
-        Ok(written.map_err(|error| StorageIOError::write_logs(&error))?)
+        let result = self.write(|done| Job::Purge { through, done }).await;
+        Ok(result.map_err(|error| StorageIOError::write_logs(&error))?)
     }
 }
 

@@ -1,4 +1,4 @@
-//! The tables of the log file.
+//! The redb tables in the log file.
 
 use std::ops::RangeInclusive;
 use std::path::Path;
@@ -16,23 +16,23 @@ use uuid::Uuid;
 
 use super::error::LogError;
 use super::write_marker::WriteMarker;
-use crate::protocol::types::{Entry, LogId, NodeId, Vote};
+use crate::protocol::types::{Entry, LogId, MemberId, Vote};
 use tiercel_state::codec::{self, UnknownFormat};
 
 /// Encoded entries by log index.
 const ENTRIES: TableDefinition<'_, u64, &[u8]> = TableDefinition::new("entries");
-/// Single values, such as the vote and the node ID.
+/// Single values, such as the vote and the member ID.
 const VALUES: TableDefinition<'_, &str, &[u8]> = TableDefinition::new("values");
 
 const VOTE: &str = "vote";
 const COMMITTED: &str = "committed";
 const PURGED: &str = "purged";
-const NODE: &str = "node";
+const MEMBER_ID: &str = "node";
 const DISK: &str = "disk";
 const HAS_JOINED: &str = "invited";
-/// Newest [format](tiercel_state::codec) of all entries that were ever written to the file.
+/// Newest entry [format](tiercel_state::codec) ever written to the file.
 const FORMAT: &str = "format";
-/// Release that wrote the first entry of that format.
+/// The release that first wrote an entry in [`FORMAT`].
 const RELEASE: &str = "release";
 /// Number of transactions committed to the file.
 const WRITES: &str = "writes";
@@ -40,8 +40,8 @@ const WRITES: &str = "writes";
 /// Size of the checksum at the end of each entry and value.
 const CHECKSUM_BYTES: usize = 4;
 
-/// Size of the page cache. The latest entries are in memory anyway; the file is read only after a
-/// restart and for peers that lag far behind.
+/// Page cache size. Recent entries are already in memory, so the file is read only after a restart
+/// and for peers that lag far behind.
 const CACHE_BYTES: usize = 16 << 20;
 
 /// The open log file.
@@ -52,20 +52,21 @@ pub(super) struct Tables {
     marker: Option<Arc<WriteMarker>>,
 }
 
-/// The node that a log belongs to.
+/// The member that a log belongs to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct LogOwner {
-    /// ID of the node; `None` until one is assigned.
-    pub node: Option<NodeId>,
-    /// ID created with the log file. It reveals to peers that a log was lost and created again.
+    /// The member ID, or `None` until one is assigned.
+    pub member_id: Option<MemberId>,
+    /// Generated along with the log file, so peers can detect a log that was lost and recreated.
     pub disk: Uuid,
-    /// Whether the node joined an existing cluster. Such a node must not bootstrap a new one.
+    /// Whether the member joined an existing cluster, in which case it must not bootstrap a new
+    /// one.
     pub has_joined: bool,
 }
 
-/// Contents of the log file at the time when it is opened.
+/// The contents of the log file when it was opened.
 #[derive(Debug, Default)]
-pub(super) struct Found {
+pub(super) struct LogContents {
     pub(super) vote: Option<Vote>,
     pub(super) committed: Option<LogId>,
     pub(super) purged: Option<LogId>,
@@ -75,13 +76,16 @@ pub(super) struct Found {
 }
 
 impl Tables {
-    /// Opens or creates the log file and returns its owner. Fails if `node` is given and the log
-    /// belongs to another node.
-    pub(super) fn open(path: &Path, node: Option<NodeId>) -> Result<(Self, LogOwner), LogError> {
-        Self::try_open(path, node).map_err(LogError::while_opening(path))
+    /// Opens or creates the log file and returns its owner. Fails if `member_id` is given and the
+    /// log belongs to another member.
+    pub(super) fn open(
+        path: &Path,
+        member_id: Option<MemberId>,
+    ) -> Result<(Self, LogOwner), LogError> {
+        Self::try_open(path, member_id).map_err(LogError::while_opening(path))
     }
 
-    fn try_open(path: &Path, node: Option<NodeId>) -> Result<(Self, LogOwner), LogError> {
+    fn try_open(path: &Path, member_id: Option<MemberId>) -> Result<(Self, LogOwner), LogError> {
         let mut tables = Self::create(path, |builder| builder.create(path))?;
         if let Some((disk, writes)) = tables.writes()? {
             let (_, is_latest) = open_marker(path, disk, writes)?;
@@ -92,20 +96,20 @@ impl Tables {
             }
         }
 
-        let owner = tables.claim(path, node)?;
+        let owner = tables.claim(path, member_id)?;
         let (marker, _) = open_marker(path, owner.disk, 0)?;
         tables.marker = Some(Arc::new(marker));
         Ok((tables, owner))
     }
 
-    /// Opens a log on a disk that is supplied by a test and can fail. There is no write marker.
+    /// Opens a log on a test disk that can inject failures. There is no write marker.
     pub(super) fn open_on(
         disk: impl redb::StorageBackend,
-        node: NodeId,
+        member_id: MemberId,
     ) -> Result<(Self, LogOwner), LogError> {
-        let path = Path::new("disk of a test");
+        let path = Path::new("test disk");
         let tables = Self::create(path, |builder| builder.create_with_backend(disk))?;
-        let owner = tables.claim(path, Some(node))?;
+        let owner = tables.claim(path, Some(member_id))?;
         Ok((tables, owner))
     }
 
@@ -113,7 +117,7 @@ impl Tables {
         path: &Path,
         create: impl FnOnce(&redb::Builder) -> Result<Database, redb::DatabaseError>,
     ) -> Result<Self, LogError> {
-        // Corruption must be detected before this node votes or becomes the leader.
+        // Corruption must be detected before this member votes or becomes the leader.
         let database = create(
             Database::builder()
                 .set_cache_size(CACHE_BYTES)
@@ -134,12 +138,15 @@ impl Tables {
         let transaction = self.database.begin_read().map_err(LogError::read)?;
         let values = match transaction.open_table(VALUES) {
             Err(TableError::TableDoesNotExist(_)) => return Ok(None),
-            opened => opened.map_err(LogError::read)?,
+            result => result.map_err(LogError::read)?,
         };
-        let Some(disk) = value(&values, DISK)? else {
+        let Some(disk) = get_value(&values, DISK)? else {
             return Ok(None);
         };
-        Ok(Some((disk, value(&values, WRITES)?.unwrap_or_default())))
+        Ok(Some((
+            disk,
+            get_value(&values, WRITES)?.unwrap_or_default(),
+        )))
     }
 
     pub(super) fn begin(&self) -> Result<Transaction, LogError> {
@@ -153,7 +160,8 @@ impl Tables {
         })
     }
 
-    /// Reads consecutive entries with a total size of at most `bytes_max`, but at least one entry.
+    /// Reads consecutive entries totaling at most `bytes_max`. The first entry is returned
+    /// regardless of its size.
     pub(super) fn read(
         &self,
         indexes: RangeInclusive<u64>,
@@ -174,43 +182,43 @@ impl Tables {
         Ok(entries)
     }
 
-    /// Creates an empty log with a new disk ID, for a node that starts a new cluster from a
-    /// snapshot. The term of `vote` must be higher than all terms before. The marker is created
-    /// when the log is opened.
+    /// Creates an empty log with a new disk ID, for starting a new cluster from a snapshot. `vote`
+    /// must have a higher term than any before it. The write marker is created when the log is
+    /// opened.
     pub(super) fn create_new(
         path: &Path,
-        node: NodeId,
+        member_id: MemberId,
         disk: Uuid,
         vote: &Vote,
     ) -> Result<(), LogError> {
         let tables = Self::create(path, |builder| builder.create(path))?;
-        tables.claim(path, Some(node))?;
+        tables.claim(path, Some(member_id))?;
         let transaction = tables.begin()?;
         transaction.set(DISK, &disk)?;
         transaction.set_vote(vote)?;
         transaction.commit()
     }
 
-    /// Records that the node joined a cluster, which assigned this ID.
-    pub(super) fn set_joined(&self, node: NodeId) -> Result<(), LogError> {
+    /// Records that this member joined a cluster, along with its assigned ID.
+    pub(super) fn set_joined(&self, member_id: MemberId) -> Result<(), LogError> {
         let transaction = self.begin()?;
-        transaction.set(NODE, &node)?;
+        transaction.set(MEMBER_ID, &member_id)?;
         transaction.set(HAS_JOINED, &true)?;
         transaction.commit()
     }
 
-    /// Records the owner of a new log. For an existing log, verifies that it belongs to `node` and
-    /// that this release can read it. If `node` is `None`, the log may belong to any node, and a
-    /// new log gets only its disk ID.
-    fn claim(&self, path: &Path, node: Option<NodeId>) -> Result<LogOwner, LogError> {
+    /// Records the owner of a new log. For an existing log, verifies that it belongs to `member_id`
+    /// and that this release can read it. If `member_id` is `None`, any owner is accepted, and a
+    /// new log gets only a disk ID.
+    fn claim(&self, path: &Path, member_id: Option<MemberId>) -> Result<LogOwner, LogError> {
         let transaction = self.begin()?;
         let owner = {
             let mut values = transaction
                 .changes
                 .open_table(VALUES)
                 .map_err(LogError::write)?;
-            if let Some(format) = value(&values, FORMAT)? {
-                let release: String = value(&values, RELEASE)?.unwrap_or_default();
+            if let Some(format) = get_value(&values, FORMAT)? {
+                let release: String = get_value(&values, RELEASE)?.unwrap_or_default();
                 UnknownFormat::check(format, format_args!("release {release}")).map_err(
                     |reason| LogError::UnknownFormat {
                         path: path.to_owned(),
@@ -219,11 +227,11 @@ impl Tables {
                 )?;
             }
 
-            let known = value::<NodeId>(&values, NODE)?;
-            if let (Some(found), Some(expected)) = (known, node)
+            let stored_id = get_value::<MemberId>(&values, MEMBER_ID)?;
+            if let (Some(found), Some(expected)) = (stored_id, member_id)
                 && found != expected
             {
-                return Err(LogError::OtherNode {
+                return Err(LogError::WrongMember {
                     path: path.to_owned(),
                     found,
                     expected,
@@ -231,13 +239,13 @@ impl Tables {
             }
 
             let owner = LogOwner {
-                node: known.or(node),
-                disk: value::<Uuid>(&values, DISK)?.unwrap_or_else(Uuid::new_v4),
-                has_joined: value::<bool>(&values, HAS_JOINED)?.unwrap_or_default(),
+                member_id: stored_id.or(member_id),
+                disk: get_value::<Uuid>(&values, DISK)?.unwrap_or_else(Uuid::new_v4),
+                has_joined: get_value::<bool>(&values, HAS_JOINED)?.unwrap_or_default(),
             };
-            set(&mut values, DISK, &owner.disk)?;
-            if let Some(node) = owner.node {
-                set(&mut values, NODE, &node)?;
+            set_value(&mut values, DISK, &owner.disk)?;
+            if let Some(member_id) = owner.member_id {
+                set_value(&mut values, MEMBER_ID, &member_id)?;
             }
 
             // Opening the table creates it in a new log.
@@ -252,22 +260,22 @@ impl Tables {
         Ok(owner)
     }
 
-    pub(super) fn inspect(&self, path: &Path) -> Result<Found, LogError> {
+    pub(super) fn inspect(&self, path: &Path) -> Result<LogContents, LogError> {
         self.try_inspect(path)
             .map_err(LogError::while_opening(path))
     }
 
-    fn try_inspect(&self, path: &Path) -> Result<Found, LogError> {
+    fn try_inspect(&self, path: &Path) -> Result<LogContents, LogError> {
         let transaction = self.database.begin_read().map_err(LogError::read)?;
         let values = transaction.open_table(VALUES).map_err(LogError::read)?;
-        let mut found = Found {
-            vote: value(&values, VOTE)?,
-            committed: value(&values, COMMITTED)?,
-            purged: value(&values, PURGED)?,
-            ..Found::default()
+        let mut contents = LogContents {
+            vote: get_value(&values, VOTE)?,
+            committed: get_value(&values, COMMITTED)?,
+            purged: get_value(&values, PURGED)?,
+            ..LogContents::default()
         };
-        inspect_entries(path, &transaction, &mut found)?;
-        Ok(found)
+        inspect_entries(path, &transaction, &mut contents)?;
+        Ok(contents)
     }
 }
 
@@ -278,17 +286,17 @@ fn open_marker(path: &Path, disk: Uuid, writes: u64) -> Result<(WriteMarker, boo
     })
 }
 
-/// Adds the sizes of all entries and the last entry to `found`. Fails if an entry is missing.
+/// Records each entry's size and the last entry in `contents`. Fails if an entry is missing.
 fn inspect_entries(
     path: &Path,
     transaction: &ReadTransaction,
-    found: &mut Found,
+    contents: &mut LogContents,
 ) -> Result<(), LogError> {
     let table = transaction.open_table(ENTRIES).map_err(LogError::read)?;
     for row in table.iter().map_err(LogError::read)? {
         let (index, value) = row.map_err(LogError::read)?;
         let index = index.value();
-        if let Some((previous, _)) = found.sizes.last()
+        if let Some((previous, _)) = contents.sizes.last()
             && index != previous + 1
         {
             return Err(LogError::Hole {
@@ -296,11 +304,11 @@ fn inspect_entries(
                 missing: previous + 1,
             });
         }
-        found.sizes.push((index, value.value().len()));
+        contents.sizes.push((index, value.value().len()));
     }
 
     if let Some((index, value)) = table.last().map_err(LogError::read)? {
-        found.last = Some(decode_entry(index.value(), value.value())?);
+        contents.last = Some(decode_entry(index.value(), value.value())?);
     }
     Ok(())
 }
@@ -315,9 +323,9 @@ impl Transaction {
     /// Appends encoded entries. `format` is the newest format among them.
     pub(super) fn append(&self, entries: &[(u64, Vec<u8>)], format: u32) -> Result<(), LogError> {
         let mut values = self.changes.open_table(VALUES).map_err(LogError::write)?;
-        if format > value(&values, FORMAT)?.unwrap_or_default() {
-            set(&mut values, FORMAT, &format)?;
-            set(&mut values, RELEASE, &codec::RELEASE)?;
+        if format > get_value(&values, FORMAT)?.unwrap_or_default() {
+            set_value(&mut values, FORMAT, &format)?;
+            set_value(&mut values, RELEASE, &codec::RELEASE)?;
         }
         let mut table = self.changes.open_table(ENTRIES).map_err(LogError::write)?;
         for (index, bytes) in entries {
@@ -355,8 +363,8 @@ impl Transaction {
     pub(super) fn commit(self) -> Result<(), LogError> {
         let writes = {
             let mut values = self.changes.open_table(VALUES).map_err(LogError::write)?;
-            let writes = value::<u64>(&values, WRITES)?.unwrap_or_default() + 1;
-            set(&mut values, WRITES, &writes)?;
+            let writes = get_value::<u64>(&values, WRITES)?.unwrap_or_default() + 1;
+            set_value(&mut values, WRITES, &writes)?;
             writes
         };
         self.changes.commit().map_err(LogError::write)?;
@@ -366,16 +374,16 @@ impl Transaction {
         Ok(())
     }
 
-    fn set(&self, name: &str, to: &impl Serialize) -> Result<(), LogError> {
+    fn set(&self, name: &str, value: &impl Serialize) -> Result<(), LogError> {
         let mut table = self
             .changes
             .open_table(VALUES)
             .map_err(|error: TableError| LogError::write(error))?;
-        set(&mut table, name, to)
+        set_value(&mut table, name, value)
     }
 }
 
-/// Returns the format of the command in an entry, if this release can decode it.
+/// Returns the format of the entry's command, if this release can decode it.
 pub(super) fn entry_format(entry: &Entry) -> Result<u32, UnknownFormat> {
     let EntryPayload::Normal(encoded) = &entry.payload else {
         return Ok(0);
@@ -393,7 +401,7 @@ fn decode_entry(index: u64, bytes: &[u8]) -> Result<Entry, LogError> {
     decode(&index.to_be_bytes(), bytes, || format!("log entry {index}"))
 }
 
-/// Appends a checksum of key and bytes, which also detects bytes that are stored under a wrong key.
+/// Appends a checksum. It covers the key too, to detect values stored under the wrong key.
 fn with_checksum(key: &[u8], mut bytes: Vec<u8>) -> Vec<u8> {
     let checksum = checksum(key, &bytes);
     bytes.extend(checksum);
@@ -416,11 +424,11 @@ fn decode<T: DeserializeOwned>(
         Some((body, found)) if *found == checksum(key, body) => {
             postcard::from_bytes(body).map_err(LogError::decode(what()))
         }
-        Some(_) | None => Err(LogError::Damaged { what: what() }),
+        Some(_) | None => Err(LogError::ChecksumMismatch { what: what() }),
     }
 }
 
-fn value<T: DeserializeOwned>(
+fn get_value<T: DeserializeOwned>(
     table: &impl ReadableTable<&'static str, &'static [u8]>,
     name: &str,
 ) -> Result<Option<T>, LogError> {
@@ -433,12 +441,12 @@ fn value<T: DeserializeOwned>(
     .map(Some)
 }
 
-fn set(
+fn set_value(
     table: &mut redb::Table<'_, &'static str, &'static [u8]>,
     name: &str,
-    to: &impl Serialize,
+    value: &impl Serialize,
 ) -> Result<(), LogError> {
-    let bytes = postcard::to_stdvec(to).map_err(LogError::decode(name))?;
+    let bytes = postcard::to_stdvec(value).map_err(LogError::decode(name))?;
     table
         .insert(name, with_checksum(name.as_bytes(), bytes).as_slice())
         .map_err(LogError::write)?;
@@ -450,9 +458,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn log_of_a_newer_format_is_rejected_with_the_release_that_reads_it() {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("log.redb");
+    fn rejects_newer_format_and_names_required_release() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("log.redb");
         let (tables, _) = Tables::open(&path, Some(1)).unwrap();
         for (format, is_known) in [
             (codec::FORMAT, true),
@@ -473,9 +481,9 @@ mod tests {
     }
 
     #[test]
-    fn log_of_a_development_build_is_rejected_and_keeps_its_contents() {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("log.redb");
+    fn rejects_development_build_log_without_modifying_it() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("log.redb");
         let (tables, _) = Tables::open(&path, Some(1)).unwrap();
         let transaction = tables.begin().unwrap();
         transaction.append(&[(1, b"old".to_vec())], 4).unwrap();
@@ -484,9 +492,9 @@ mod tests {
         drop(tables);
 
         let error = Tables::open(&path, Some(1)).unwrap_err().to_string();
-        let start = format!("failed to open log {}: it has format 4, ", path.display());
+        let prefix = format!("failed to open log {}: found format 4, ", path.display());
         assert!(
-            error.starts_with(&start) && error.ends_with("start with an empty `data_dir`"),
+            error.starts_with(&prefix) && error.ends_with("start with an empty `data_dir`"),
             "{error}"
         );
 
@@ -498,9 +506,9 @@ mod tests {
     }
 
     #[test]
-    fn log_without_its_latest_writes_and_that_of_another_node_are_rejected() {
-        let folder = tempfile::tempdir().unwrap();
-        let (path, copy) = (folder.path().join("log.redb"), folder.path().join("copy"));
+    fn rejects_reverted_or_swapped_log() {
+        let dir = tempfile::tempdir().unwrap();
+        let (path, copy) = (dir.path().join("log.redb"), dir.path().join("copy"));
         let vote = |term| {
             let transaction = Tables::open(&path, Some(1)).unwrap().0.begin().unwrap();
             transaction.set_vote(&Vote::new(term, 1)).unwrap();
@@ -510,7 +518,7 @@ mod tests {
         std::fs::copy(&path, &copy).unwrap();
         vote(2);
         vote(3);
-        let other = folder.path().join("other.redb");
+        let other = dir.path().join("other.redb");
         Tables::open(&other, Some(1)).unwrap();
         for replacement in [copy, other] {
             std::fs::copy(replacement, &path).unwrap();
@@ -522,11 +530,11 @@ mod tests {
     }
 
     #[test]
-    fn damaged_entry_is_rejected() {
+    fn rejects_corrupt_entry() {
         let entry = openraft::testing::blank_ent::<crate::TypeConfig>(2, 1, 7);
         let bytes = encode_entry(&entry).unwrap();
         assert_eq!(decode_entry(7, &bytes).unwrap(), entry);
-        assert!(decode_entry(8, &bytes).is_err(), "it belongs elsewhere");
+        assert!(decode_entry(8, &bytes).is_err(), "wrong index");
         for bit in 0..bytes.len() * 8 {
             let mut flipped = bytes.clone();
             flipped[bit / 8] ^= 1 << (bit % 8);

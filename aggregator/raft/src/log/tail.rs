@@ -1,16 +1,16 @@
-//! The latest log entries in memory, where they can be read before they are durable.
+//! An in-memory cache of the latest log entries, which makes them readable before they are durable.
 
 use std::collections::{BTreeMap, VecDeque};
 
-use super::tables::Found;
+use super::tables::LogContents;
 use crate::protocol::types::{Entry, LogId};
 
-/// Maximum size of the entries in memory, which serve peers that are almost up to date. Entries
-/// that are not durable yet are always kept; the limits of `ingest` bound their size.
+/// Maximum size of the cache, which serves peers that are nearly caught up. Entries that aren't
+/// durable yet are never evicted; the `ingest` limits bound their size.
 const CACHED_BYTES_MAX: usize = 16 << 20;
 
-/// Limits for one step of a purge, which blocks openraft and delays acks. A purge of all entries at
-/// once takes a quarter of a second.
+/// Limits for one purge step. Purging blocks openraft and delays acks, and purging everything in
+/// one step takes about 250ms.
 const PURGE_STEP_ENTRIES: usize = 128;
 const PURGE_STEP_BYTES: usize = 2 << 20;
 
@@ -19,10 +19,10 @@ const PURGE_STEP_BYTES: usize = 2 << 20;
 pub(super) struct Tail {
     cached: BTreeMap<u64, Entry>,
     cached_bytes: usize,
-    /// Size in bytes of each entry from `first_index` on.
+    /// Size in bytes of each entry, starting at `first_index`.
     sizes: VecDeque<usize>,
     /// The sum of `sizes`.
-    sizes_bytes: u64,
+    total_bytes: u64,
     first_index: u64,
     last: Option<LogId>,
     purged: Option<LogId>,
@@ -33,24 +33,24 @@ pub(super) struct Tail {
 }
 
 impl Tail {
-    pub(super) fn new(found: &Found) -> Self {
-        let first_index = found
+    pub(super) fn new(contents: &LogContents) -> Self {
+        let first_index = contents
             .sizes
             .first()
-            .map_or_else(|| next_index(found.purged), |(index, _)| *index);
-        let sizes: VecDeque<usize> = found.sizes.iter().map(|(_, bytes)| *bytes).collect();
-        let last = found
+            .map_or_else(|| next_index(contents.purged), |(index, _)| *index);
+        let sizes: VecDeque<usize> = contents.sizes.iter().map(|(_, bytes)| *bytes).collect();
+        let last = contents
             .last
             .as_ref()
             .map(|entry| entry.log_id)
-            .or(found.purged);
+            .or(contents.purged);
 
         Self {
-            sizes_bytes: sizes.iter().map(|bytes| *bytes as u64).sum(),
+            total_bytes: sizes.iter().map(|bytes| *bytes as u64).sum(),
             sizes,
             first_index,
             last,
-            purged: found.purged,
+            purged: contents.purged,
             durable_through: last.map_or(0, |last| last.index),
             ..Self::default()
         }
@@ -74,14 +74,14 @@ impl Tail {
         }
         self.last = Some(entry.log_id);
         self.sizes.push_back(bytes);
-        self.sizes_bytes += bytes as u64;
+        self.total_bytes += bytes as u64;
         self.cached_bytes += bytes;
         self.appended_bytes += bytes as u64;
         self.cached.insert(entry.log_id.index, entry);
     }
 
-    /// Marks the entries up to `through` as durable, and evicts durable entries that exceed the
-    /// memory limit.
+    /// Marks entries up to `through` as durable, then evicts durable entries until the cache is
+    /// within its limit.
     pub(super) fn set_durable(&mut self, through: u64) {
         self.durable_through = self.durable_through.max(through);
         while self.cached_bytes > CACHED_BYTES_MAX {
@@ -92,14 +92,14 @@ impl Tail {
         }
     }
 
-    /// Removes the entries from `first` on.
+    /// Removes the entries from `first` onward.
     pub(super) fn truncate(&mut self, first: u64, last_before: Option<LogId>) {
         for index in self.cached.split_off(&first).into_keys() {
             self.cached_bytes -= self.size(index);
         }
         let kept = usize::try_from(first.saturating_sub(self.first_index)).unwrap_or(usize::MAX);
         while self.sizes.len() > kept {
-            self.sizes_bytes -= self.sizes.pop_back().unwrap_or(0) as u64;
+            self.total_bytes -= self.sizes.pop_back().unwrap_or(0) as u64;
         }
         self.durable_through = self.durable_through.min(first.saturating_sub(1));
         self.last = last_before;
@@ -115,7 +115,7 @@ impl Tail {
             self.evict_first_cached();
         }
         while self.first_index <= through.index {
-            self.sizes_bytes -= self.sizes.pop_front().unwrap_or(0) as u64;
+            self.total_bytes -= self.sizes.pop_front().unwrap_or(0) as u64;
             self.first_index += 1;
         }
         self.purged = Some(through);
@@ -128,13 +128,13 @@ impl Tail {
         self.cached.first_key_value().map(|(index, _)| *index)
     }
 
-    /// Reads entries from memory with a total size of at most `bytes_max`, but at least one entry.
-    /// Returns `None` if the first one is only in the file.
+    /// Reads cached entries totaling at most `bytes_max`, or a single oversized entry. Returns
+    /// `None` if `start` has been evicted.
     pub(super) fn read(&self, start: u64, end: u64, bytes_max: usize) -> Option<Vec<Entry>> {
         if self.first_cached().is_some_and(|first| start < first) {
             return None;
         }
-        // A previous leader may still ask for entries after the end of its truncated log.
+        // A former leader may still request entries past the end of its truncated log.
         let end = end.max(start);
         let mut bytes = 0;
         let entries = self
@@ -150,12 +150,12 @@ impl Tail {
         Some(entries)
     }
 
-    /// Plans a purge in small steps, and returns the last index of each step. The purge ends when
-    /// at most `bytes_kept_max` bytes remain, or at the index `through_max`.
+    /// Splits a purge into small steps and returns the last index of each. The purge stops at
+    /// `through_max`, or once at most `bytes_kept_max` bytes remain.
     pub(super) fn purge_points(&self, bytes_kept_max: u64, through_max: u64) -> Vec<u64> {
-        let mut bytes = self.sizes_bytes;
+        let mut bytes = self.total_bytes;
         let mut points = Vec::new();
-        let mut unfinished = None;
+        let mut step_end = None;
         let mut step_entries = 0;
         let mut step_bytes = 0;
         for (index, size) in (self.first_index..=through_max).zip(&self.sizes) {
@@ -164,22 +164,22 @@ impl Tail {
             }
             bytes -= *size as u64;
 
-            unfinished = Some(index);
+            step_end = Some(index);
             step_entries += 1;
             step_bytes += size;
             if step_entries >= PURGE_STEP_ENTRIES || step_bytes >= PURGE_STEP_BYTES {
-                points.extend(unfinished.take());
+                points.extend(step_end.take());
                 step_entries = 0;
                 step_bytes = 0;
             }
         }
-        points.extend(unfinished);
+        points.extend(step_end);
         points
     }
 
     fn size(&self, index: u64) -> usize {
-        let place = usize::try_from(index.saturating_sub(self.first_index)).unwrap_or(usize::MAX);
-        self.sizes.get(place).copied().unwrap_or(0)
+        let offset = usize::try_from(index.saturating_sub(self.first_index)).unwrap_or(usize::MAX);
+        self.sizes.get(offset).copied().unwrap_or(0)
     }
 
     fn evict_first_cached(&mut self) {
@@ -198,11 +198,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn steps_of_a_purge_are_limited_by_entries_and_bytes() {
+    fn purge_steps_are_limited_by_entries_and_bytes() {
         let tail = |bytes| {
-            Tail::new(&Found {
+            Tail::new(&LogContents {
                 sizes: (101..500).map(|index| (index, bytes)).collect(),
-                ..Found::default()
+                ..LogContents::default()
             })
         };
         assert_eq!(tail(100).purge_points(0, 400), [228, 356, 400]);

@@ -1,6 +1,6 @@
-//! The write marker: a file beside the log that counts its durable writes. It detects a disk that
-//! has lost the latest writes and left an older, intact log. Such a log could lack the last vote,
-//! or entries that counted towards a quorum.
+//! The write marker is a file next to the log that counts its durable writes. It detects when a
+//! disk loses the latest writes and leaves behind an older but intact log. That log could be
+//! missing the last vote, or entries that counted toward a quorum.
 
 use std::fs::{File, OpenOptions};
 use std::io;
@@ -9,10 +9,10 @@ use std::path::{Path, PathBuf};
 
 use uuid::Uuid;
 
-/// Size of the disk ID of the log, the number of writes, and a checksum of both.
+/// Layout: disk ID, write count, checksum.
 const MARKER_BYTES: usize = 16 + 8 + 4;
 
-/// The write marker of one log.
+/// An open write marker file.
 #[derive(Debug)]
 pub(super) struct WriteMarker {
     file: File,
@@ -20,11 +20,11 @@ pub(super) struct WriteMarker {
 }
 
 impl WriteMarker {
-    /// Opens or creates the marker of `log`, which has this disk ID and number of writes. The
-    /// returned flag is false if the marker proves that the log is an older copy or belongs to
-    /// another disk. A new or invalid marker proves nothing, so the flag is true then.
+    /// Opens or creates the marker for `log` and checks it against the log's disk ID and write
+    /// count. The returned flag is false if the log is an older copy or came from another disk. A
+    /// new or invalid marker proves nothing, so it passes the check.
     pub(super) fn open(log: &Path, disk: Uuid, writes: u64) -> io::Result<(Self, bool)> {
-        let path = path_of(log);
+        let path = marker_path(log);
         let file = OpenOptions::new()
             .read(true)
             .write(true)
@@ -32,43 +32,42 @@ impl WriteMarker {
             .truncate(false)
             .open(path)?;
 
-        let mut found = [0; MARKER_BYTES];
+        let mut bytes = [0; MARKER_BYTES];
 
-        // The marker has the disk ID (16 bytes), the number of writes and a checksum. A new marker
-        // is empty, so reading it fails.
-        let is_read = file.read_exact_at(&mut found, 0).is_ok();
+        // A new marker is empty, so this read can fail.
+        let is_read = file.read_exact_at(&mut bytes, 0).is_ok();
         let marked_writes = u64::from_be_bytes(
-            *found[16..]
+            *bytes[16..]
                 .first_chunk()
-                .expect("a mark is longer than a number"),
+                .expect("marker has room for the write count"),
         );
         let marked_disk = Uuid::from_bytes(
-            *found
+            *bytes
                 .first_chunk()
-                .expect("a marker is longer than a disk ID"),
+                .expect("marker has room for the disk ID"),
         );
 
-        let is_valid = is_read && found == encode(marked_disk, marked_writes);
+        let is_valid = is_read && bytes == encode(marked_disk, marked_writes);
         let is_latest = !is_valid || (marked_disk == disk && marked_writes <= writes);
         Ok((Self { file, disk }, is_latest))
     }
 
-    /// Records that the write with this number is durable. After a power failure the marker may be
-    /// older than the log, but never newer.
-    pub(super) fn set(&self, number: u64) -> io::Result<()> {
-        self.file.write_all_at(&encode(self.disk, number), 0)
+    /// Records the number of durable writes. After a power failure, the marker may be behind the
+    /// log, but never ahead of it.
+    pub(super) fn set(&self, writes: u64) -> io::Result<()> {
+        self.file.write_all_at(&encode(self.disk, writes), 0)
     }
 }
 
-/// Returns the path of the marker of `log`.
-pub(crate) fn path_of(log: &Path) -> PathBuf {
+/// Returns the path to the marker for `log`.
+pub(crate) fn marker_path(log: &Path) -> PathBuf {
     log.with_extension("mark")
 }
 
-fn encode(disk: Uuid, number: u64) -> [u8; MARKER_BYTES] {
+fn encode(disk: Uuid, writes: u64) -> [u8; MARKER_BYTES] {
     let mut bytes = [0; MARKER_BYTES];
     bytes[..16].copy_from_slice(disk.as_bytes());
-    bytes[16..24].copy_from_slice(&number.to_be_bytes());
+    bytes[16..24].copy_from_slice(&writes.to_be_bytes());
     let checksum = crc32fast::hash(&bytes[..24]);
     bytes[24..].copy_from_slice(&checksum.to_be_bytes());
     bytes

@@ -1,4 +1,4 @@
-//! Statistics of the time that the disk needs to make log entries durable. Every ack waits for it.
+//! Log fsync latency statistics. Every ack waits for an fsync.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -14,57 +14,57 @@ pub const WRITE_BUCKETS_SECONDS: [f64; 12] = [
     0.0005, 0.001, 0.002, 0.004, 0.008, 0.016, 0.032, 0.064, 0.128, 0.256, 0.512, 1.024,
 ];
 
-/// Number of recent writes from which the quantiles are computed.
+/// Number of recent writes used to compute quantiles.
 const RECENT_MAX: usize = 1024;
 
-/// Statistics of all log writes since the process started.
+/// Statistics for all log writes since the process started.
 #[derive(Debug, Clone, Copy, Default, PartialEq)]
 pub(crate) struct WriteStats {
     /// Number of writes.
     pub(crate) writes: u64,
-    /// Total duration of the writes in seconds.
+    /// Total time spent writing.
     pub(crate) seconds_total: f64,
-    /// Median duration of the recent writes.
+    /// Median latency of recent writes.
     pub(crate) p50: Duration,
-    /// 99th percentile of the duration of the recent writes.
+    /// 99th percentile latency of recent writes.
     pub(crate) p99: Duration,
 }
 
-/// Collects the statistics while the log writer runs, and keeps the durations of the recent writes.
+/// Records write latencies for the log writer.
 #[derive(Debug)]
 pub(crate) struct WriteRecorder {
     histogram: Histogram,
     /// Totals and recent durations for health checks, which cannot read the histogram.
-    counted: Mutex<(WriteStats, VecDeque<Duration>)>,
+    samples: Mutex<(WriteStats, VecDeque<Duration>)>,
 }
 
 impl WriteRecorder {
     pub(super) fn register() -> Self {
         Self {
             histogram: histogram!(
-                description: "Duration of fsync of the Raft log. Every ack to an agent waits for it.",
+                description: "Raft log fsync latency. Every ack to an agent waits for an fsync.",
                 "tiercel_aggregator_raft_log_fsync_duration_seconds",
             ),
-            counted: Mutex::default(),
+            samples: Mutex::default(),
         }
     }
 
-    pub(super) fn count(&self, took: Duration) {
-        self.histogram.record(took);
+    pub(super) fn record(&self, latency: Duration) {
+        self.histogram.record(latency);
 
-        let mut counted = self.counted.lock();
-        let (stats, recent) = &mut *counted;
+        let mut samples = self.samples.lock();
+        let (stats, recent) = &mut *samples;
         stats.writes += 1;
-        stats.seconds_total += took.as_secs_f64();
+        stats.seconds_total += latency.as_secs_f64();
 
         if recent.len() == RECENT_MAX {
             recent.pop_front();
         }
-        recent.push_back(took);
+        recent.push_back(latency);
     }
 
     pub(crate) fn stats(&self) -> WriteStats {
-        let (stats, recent) = self.counted.lock().clone();
+        let (stats, recent) = self.samples.lock().clone();
         let mut recent = Vec::from(recent);
         recent.sort_unstable();
         WriteStats {
@@ -98,11 +98,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn quantiles_are_those_of_the_last_writes() {
+    fn quantiles_cover_only_recent_writes() {
         let writes = WriteRecorder::register();
         assert_eq!(writes.stats().p99, Duration::ZERO);
-        (0..2_000).for_each(|_| writes.count(Duration::from_secs(2)));
-        (1..=1024).for_each(|number| writes.count(Duration::from_micros(number)));
+        (0..2_000).for_each(|_| writes.record(Duration::from_secs(2)));
+        (1..=1024).for_each(|number| writes.record(Duration::from_micros(number)));
         let stats = writes.stats();
         assert_eq!(
             (stats.p50, stats.p99),

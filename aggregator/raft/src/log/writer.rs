@@ -1,5 +1,5 @@
-//! The writer thread of the log. It makes all pending jobs durable with one fsync, then reports the
-//! result to the callers.
+//! The log writer thread. It makes all pending jobs durable with one fsync, then reports the result
+//! to each caller.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -17,8 +17,8 @@ use super::tail::Tail;
 use super::write_stats::WriteRecorder;
 use crate::protocol::types::{LogId, TypeConfig, Vote};
 
-/// Maximum number of jobs per transaction. openraft has only a few in progress at a time, so the
-/// limit is not reached in practice.
+/// Maximum number of jobs per transaction. openraft has only a few in flight, so this limit isn't
+/// reached in practice.
 const JOBS_PER_TRANSACTION_MAX: usize = 256;
 
 /// A job for the log writer.
@@ -30,13 +30,13 @@ pub(super) enum Job {
         format: u32,
         flushed: LogFlushed<TypeConfig>,
     },
-    /// Remove the entries from `first` on.
+    /// Remove the entries from `first` onward.
     Truncate { first: u64, done: Done },
     /// Remove the entries up to and including `through`.
     Purge { through: LogId, done: Done },
-    /// Store the vote of this node.
+    /// Store this member's vote.
     Vote { vote: Vote, done: Done },
-    /// Store the log ID of the last committed entry. It may be lost without harm, so it waits for
+    /// Store the log ID of the last committed entry. Losing it is harmless, so it is deferred to
     /// the next transaction.
     Committed(LogId),
     /// Stop the writer after all earlier jobs.
@@ -56,17 +56,17 @@ pub struct Writer {
     /// Log ID of the last committed entry, to be written with the next transaction.
     committed: Option<LogId>,
     /// Whether all writes so far have succeeded.
-    works: bool,
+    is_healthy: bool,
 }
 
 /// Replies to send after a transaction.
 #[derive(Default)]
 struct PendingReplies {
-    /// The callback of each append, with the index of its last entry.
+    /// Each append's callback and the index of its last entry.
     appends: Vec<(LogFlushed<TypeConfig>, Option<u64>)>,
     done: Vec<Done>,
     /// Whether the jobs include [`Job::Close`].
-    is_last: bool,
+    should_close: bool,
 }
 
 impl Writer {
@@ -84,14 +84,14 @@ impl Writer {
             jobs,
             writes,
             committed: None,
-            works: true,
+            is_healthy: true,
         }
     }
 
     /// Writes jobs until [`Job::Close`] arrives or the store is dropped.
     pub(super) fn run(mut self) {
         while let Ok(first) = self.jobs.recv() {
-            if self.round(first) {
+            if self.process_batch(first) {
                 break;
             }
         }
@@ -101,30 +101,30 @@ impl Writer {
     /// Writes all pending jobs without waiting for new ones.
     pub fn catch_up(&mut self) {
         while let Ok(first) = self.jobs.try_recv() {
-            self.round(first);
+            self.process_batch(first);
         }
     }
 
     /// Writes `first` and the jobs queued after it. Returns whether one of them was [`Job::Close`].
-    fn round(&mut self, first: Job) -> bool {
+    fn process_batch(&mut self, first: Job) -> bool {
         let jobs =
             std::iter::once(first).chain(self.jobs.try_iter().take(JOBS_PER_TRANSACTION_MAX - 1));
         let jobs = jobs.collect::<Vec<_>>();
         let (pending, result) = self.write(jobs);
-        self.works &= result.is_ok();
-        let is_last = pending.is_last;
+        self.is_healthy &= result.is_ok();
+        let should_close = pending.should_close;
         self.reply(pending, result);
-        is_last
+        should_close
     }
 
-    /// Writes the jobs in one transaction. Returns their callers and the result for all of them.
+    /// Writes the jobs in one transaction. Returns the pending replies and their shared result.
     fn write(&mut self, jobs: Vec<Job>) -> (PendingReplies, Result<(), LogError>) {
         let mut transaction = None;
         let mut pending = PendingReplies::default();
 
         // After a failed fsync the kernel may have dropped the dirty pages, so a second fsync that
         // succeeds proves nothing.
-        let mut result = if self.works {
+        let mut result = if self.is_healthy {
             Ok(())
         } else {
             Err(LogError::Stopped)
@@ -139,17 +139,16 @@ impl Writer {
         if result.is_ok() {
             result = finish(transaction, &mut self.committed, &self.writes);
         }
-        (pending, result.map_err(|error| self.failed(&error)))
+        (pending, result.map_err(|error| self.report_failure(&error)))
     }
 
-    fn failed(&self, error: &LogError) -> LogError {
-        let fault = error.describe_write(&self.path);
-        error!("{fault}");
-        LogError::Failed(fault)
+    fn report_failure(&self, error: &LogError) -> LogError {
+        let message = error.describe_write(&self.path);
+        error!("{message}");
+        LogError::Failed(message)
     }
 
-    /// Adds a job to the transaction, and begins the transaction if this job is the first to need
-    /// it.
+    /// Adds a job to the transaction, which is started lazily.
     fn put(&mut self, job: &Job, transaction: &mut Option<Transaction>) -> Result<(), LogError> {
         if let Job::Committed(log_id) = job {
             self.committed = Some(*log_id);
@@ -189,7 +188,7 @@ impl Writer {
                 .as_ref()
                 .copied()
                 .map_err(|error| LogError::Failed(error.to_string()));
-            // Sending fails only if the caller no longer waits for the result.
+            // Sending fails only if the caller has stopped waiting.
             drop(done.send(result));
         }
     }
@@ -209,15 +208,14 @@ impl PendingReplies {
             }
             Job::Close { done } => {
                 self.done.push(done);
-                self.is_last = true;
+                self.should_close = true;
             }
             Job::Committed(_) => {}
         }
     }
 }
 
-/// Commits the transaction, together with the log ID of the last committed entry, and measures the
-/// duration.
+/// Commits the transaction along with any deferred commit index, and records the latency.
 fn finish(
     transaction: Option<Transaction>,
     committed: &mut Option<LogId>,
@@ -229,8 +227,8 @@ fn finish(
     if let Some(log_id) = committed.take() {
         transaction.set_committed(&log_id)?;
     }
-    let began_at = Instant::now();
+    let started_at = Instant::now();
     transaction.commit()?;
-    writes.count(began_at.elapsed());
+    writes.record(started_at.elapsed());
     Ok(())
 }

@@ -1,4 +1,4 @@
-//! Cluster operations for operators. Any member accepts them, and the leader applies them one at a
+//! Administrative cluster operations. Any member accepts them, and the leader applies them one at a
 //! time.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -10,9 +10,9 @@ use crate::protocol::join_token::JoinToken;
 use crate::protocol::operation::{OperateRequest, Operation, OperationError, Outcome};
 use crate::protocol::peer_info::PeerInfoRequest;
 use crate::protocol::proposal::ProposeError;
-use crate::protocol::types::{Member, NodeId};
+use crate::protocol::types::{Member, MemberId};
 use crate::quorum;
-use crate::transport::probe::{RESPONSE_TIMEOUT, others, probe_peers, probe_peers_with};
+use crate::transport::probe::{RESPONSE_TIMEOUT, other_members, probe_peers, probe_peers_with};
 use openraft::ChangeMembers;
 use openraft::error::{ChangeMembershipError, ClientWriteError, RaftError};
 use tiercel_state::{
@@ -21,36 +21,37 @@ use tiercel_state::{
 use tracing::{info, warn};
 use uuid::Uuid;
 
-/// How long an operation may take, including elections in the meantime.
+/// Timeout for an operation, including any elections that interrupt it.
 pub const OPERATION_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// Pause before an operation is retried while there is no leader.
-const LEADER_PAUSE: Duration = Duration::from_millis(200);
+/// Delay between retries while there is no leader.
+const RETRY_DELAY: Duration = Duration::from_millis(200);
 
-/// A learner can be promoted if it lags by at most this many entries. It catches up with such a lag
-/// faster than new entries arrive.
+/// A learner can be promoted if it is at most this many entries behind. It can close a gap of this
+/// size faster than new entries arrive.
 const LAG_ENTRIES_MAX: u64 = 1_000;
 
 /// The result of a membership change in openraft.
-pub(crate) type Written = Result<(), RaftError<NodeId, ClientWriteError<NodeId, Member>>>;
+pub(crate) type MembershipChangeResult =
+    Result<(), RaftError<MemberId, ClientWriteError<MemberId, Member>>>;
 
 impl Cluster {
-    /// Applies the operation if this node is the leader, otherwise forwards it to the leader.
-    /// Retries during elections, for up to [`OPERATION_TIMEOUT`].
+    /// Applies the operation on the leader, forwarding it if necessary. Retries during elections
+    /// for up to [`OPERATION_TIMEOUT`].
     pub async fn operate(
         &self,
-        by: &Author,
+        author: &Author,
         operation: Operation,
     ) -> Result<Outcome, OperationError> {
-        let since = Instant::now();
+        let started_at = Instant::now();
         loop {
-            let done = match self.leads() {
-                Ok(_) => self.perform(by, operation.clone()).await,
+            let result = match self.ensure_leader() {
+                Ok(_) => self.perform(author, operation.clone()).await,
                 Err(ProposeError::NotLeader {
                     leader: Some(leader),
                 }) => {
                     let request = OperateRequest {
-                        by: by.clone(),
+                        author: author.clone(),
                         operation: operation.clone(),
                     };
                     self.inner
@@ -61,54 +62,61 @@ impl Cluster {
                 Err(error) => Err(error.into()),
             };
 
-            match done {
-                Err(OperationError::Unavailable { .. }) if since.elapsed() < OPERATION_TIMEOUT => {
-                    tokio::time::sleep(LEADER_PAUSE).await;
+            match result {
+                Err(OperationError::Unavailable { .. })
+                    if started_at.elapsed() < OPERATION_TIMEOUT =>
+                {
+                    tokio::time::sleep(RETRY_DELAY).await;
                 }
-                done => return done,
+                result => return result,
             }
         }
     }
 
-    /// Applies the operation. This node must be the leader.
+    /// Applies the operation. This member must be the leader.
     pub(crate) async fn perform(
         &self,
-        by: &Author,
+        author: &Author,
         operation: Operation,
     ) -> Result<Outcome, OperationError> {
-        let Ok(_one_at_a_time) = self.inner.changes.try_lock() else {
+        let Ok(_guard) = self.inner.membership_lock.try_lock() else {
             return Err(OperationError::Unavailable {
                 reason: "another membership change is in progress".to_owned(),
             });
         };
-        self.leads()?;
+        self.ensure_leader()?;
 
         match operation {
-            Operation::Add { name, raft, ingest } => self.add_member(by, name, raft, ingest).await,
+            Operation::Add { name, raft, ingest } => {
+                self.add_member(author, name, raft, ingest).await
+            }
             Operation::Join {
-                node,
+                member_id,
                 token,
                 name,
                 disk,
-            } => self.admit_member(node, token, name, disk).await,
-            Operation::Promote { node, force } => self.promote(by, node, force).await,
-            Operation::Remove { node, force } => self.remove(by, node, force).await,
-            Operation::Replace { old, new, force } => self.replace(by, old, new, force).await,
-            Operation::Transfer { to } => self.transfer(by, to).await,
-            Operation::FinalizeUpgrade => self.finalize_upgrade(by).await,
+            } => self.admit_member(member_id, token, name, disk).await,
+            Operation::Promote { member_id, force } => self.promote(author, member_id, force).await,
+            Operation::Remove { member_id, force } => self.remove(author, member_id, force).await,
+            Operation::Replace { old, new, force } => self.replace(author, old, new, force).await,
+            Operation::Transfer { to } => self.transfer(author, to).await,
+            Operation::FinalizeUpgrade => self.finalize_upgrade(author).await,
             Operation::ChangeAddresses {
-                node,
+                member_id,
                 raft,
                 ingest,
                 force,
-            } => self.change_address(by, node, raft, ingest, force).await,
+            } => {
+                self.change_address(author, member_id, raft, ingest, force)
+                    .await
+            }
         }
     }
 
-    /// Reserves a node ID for a new member, and returns the token with which it can join.
+    /// Reserves an ID for a new member and returns its join token.
     async fn add_member(
         &self,
-        by: &Author,
+        author: &Author,
         name: String,
         raft: String,
         ingest: String,
@@ -117,22 +125,25 @@ impl Cluster {
         if let Some(member) = status
             .members
             .iter()
-            .find(|known| known.member.raft == raft || known.member.name == name)
+            .find(|peer| peer.member.raft == raft || peer.member.name == name)
         {
-            let reason = format!("node {} already has this name or address", member.node);
+            let reason = format!(
+                "member {} already has this name or address",
+                member.member_id
+            );
             return Err(OperationError::rejected(
                 reason,
                 "each member needs its own certificate and address",
             ));
         }
 
-        // The new node can present its token to any of the current members.
-        let through = status
+        // The new member can present its token to any current member.
+        let addresses = status
             .members
             .into_iter()
-            .map(|known| known.member.raft)
+            .map(|peer| peer.member.raft)
             .collect();
-        let mut token = JoinToken::new(through);
+        let mut token = JoinToken::new(addresses);
         let change = MembershipChange::Add {
             name: name.as_str().into(),
             raft: raft.as_str().into(),
@@ -140,48 +151,52 @@ impl Cluster {
             token: token.digest(),
         };
 
-        // Committing the change assigns the node ID.
-        token.node = self.administer(by, change).await?;
+        // Committing the change assigns the member ID.
+        token.member_id = self.commit_membership_change(author, change).await?;
 
         let message = format!(
-            "node {} ({name}) can join at {raft} within 24 h: start it with the join token, then run \
-             `tiercelctl cluster promote {}`",
-            token.node, token.node
+            "member {} ({name}) has 24 hours to join at {raft}: start it with the join token, \
+             then run `tiercelctl cluster promote {}`",
+            token.member_id, token.member_id
         );
         Ok(Outcome {
             message,
-            node: Some(token.node),
+            member_id: Some(token.member_id),
             token: Some(token),
         })
     }
 
-    /// Redeems the join token of a node, and adds the node as a learner.
+    /// Redeems a join token and adds the new member as a learner.
     async fn admit_member(
         &self,
-        node: NodeId,
+        member_id: MemberId,
         token: [u8; 32],
         name: String,
         disk: Uuid,
     ) -> Result<Outcome, OperationError> {
-        let admitted = Outcome::of_node(node, format!("node {node} ({name}) joined as a learner"));
-        // A node repeats its request if it did not get the response.
+        let outcome = Outcome::for_member(
+            member_id,
+            format!("member {member_id} ({name}) joined as a learner"),
+        );
+        // Joining is idempotent, because the request is retried if the response is lost.
         let members = self.status().members;
         if members
             .iter()
-            .any(|known| known.node == node && known.member.disk == disk)
+            .any(|peer| peer.member_id == member_id && peer.member.disk == disk)
         {
-            return Ok(admitted);
+            return Ok(outcome);
         }
 
-        let joining_member = self.read(|state| state.membership().joining_member(node).cloned());
+        let joining_member =
+            self.read(|state| state.membership().joining_member(member_id).cloned());
         let joining_member = joining_member.ok_or(MembershipError::Unknown)?;
         let change = MembershipChange::Join {
-            node,
+            member_id,
             token,
             name: name.as_str().into(),
             disk,
         };
-        self.administer(&Author::new(AuthorKind::Member, name.as_str()), change)
+        self.commit_membership_change(&Author::new(AuthorKind::Member, name.as_str()), change)
             .await?;
 
         let member = Member {
@@ -189,233 +204,245 @@ impl Cluster {
             disk,
             ..Member::at(&*joining_member.raft, &*joining_member.ingest)
         };
-        let waits_for_catch_up = false;
+        let wait_for_catch_up = false;
         let raft = &self.inner.raft;
-        let added = raft.add_learner(node, member, waits_for_catch_up).await;
-        operation_result(added.map(drop))?;
-        info!(node, "learner joined");
-        Ok(admitted)
+        let result = raft.add_learner(member_id, member, wait_for_catch_up).await;
+        operation_result(result.map(drop))?;
+        info!(member = member_id, "learner joined");
+        Ok(outcome)
     }
 
     async fn promote(
         &self,
-        by: &Author,
-        node: NodeId,
+        author: &Author,
+        member_id: MemberId,
         force: bool,
     ) -> Result<Outcome, OperationError> {
         let before = self.voters();
-        self.check_candidate(node, &before)?;
+        self.check_candidate(member_id, &before)?;
 
         let mut after = before.clone();
-        after.insert(node);
-        let change = Change::new("promote member", node, "", "");
-        let voters = self
-            .change_voters(by, change, &before, after, force)
+        after.insert(member_id);
+        let change = Change::new("promote member", member_id, "", "");
+        let fault_tolerance = self
+            .change_voters(author, change, &before, after, force)
             .await?;
-        Ok(Outcome::of_node(
-            node,
-            format!("node {node} is a voter; {voters}"),
+        Ok(Outcome::for_member(
+            member_id,
+            format!("member {member_id} is now a voter; {fault_tolerance}"),
         ))
     }
 
     /// Makes the learner `new` a voter and removes the voter `old`, in one change.
     async fn replace(
         &self,
-        by: &Author,
-        old: NodeId,
-        new: NodeId,
+        author: &Author,
+        old: MemberId,
+        new: MemberId,
         force: bool,
     ) -> Result<Outcome, OperationError> {
         let before = self.voters();
         if !before.contains(&old) {
             return Err(OperationError::rejected(
-                format!("node {old} is not a voter"),
+                format!("member {old} is not a voter"),
                 "`tiercelctl cluster status` lists the voters",
             ));
         }
         self.check_candidate(new, &before)?;
 
-        // A single voter is the leader, and has no other voter to transfer its leadership to.
+        // The only voter is also the leader, and there is no other voter to take over.
         if before.len() == 1 {
             return Err(OperationError::rejected(
-                format!("node {old} is the only voter: promote node {new}, then remove node {old}"),
+                format!(
+                    "member {old} is the only voter: promote member {new}, then remove member \
+                     {old}"
+                ),
                 "use `tiercelctl cluster promote` and `tiercelctl cluster remove`",
             ));
         }
 
-        // A leader cannot remove itself. `step_aside` transfers the leadership and always returns
-        // an error, so that the operation is retried at the new leader.
-        if old == self.node() {
-            self.step_aside(by, Some(old)).await?;
+        // A leader can't remove itself.
+        if old == self.member_id() {
+            self.step_down_and_retry(author, Some(old)).await?;
         }
 
         let mut after = before.clone();
         after.remove(&old);
         after.insert(new);
 
-        // `change_voters` fills in the voters before and after, for the audit log.
         let change = Change::new("replace member", self.label(old), "", "");
-        let voters = self
-            .change_voters(by, change, &before, after, force)
+        let fault_tolerance = self
+            .change_voters(author, change, &before, after, force)
             .await?;
-        let message = format!("node {new} replaced node {old} as voter; {voters}");
-        Ok(Outcome::of_node(new, message))
+        let message = format!("member {new} replaced member {old} as a voter; {fault_tolerance}");
+        Ok(Outcome::for_member(new, message))
     }
 
-    /// Removes a voter or a learner, or cancels the token of a node that has not joined yet.
+    /// Removes a voter or learner, or cancels an unused join token.
     async fn remove(
         &self,
-        by: &Author,
-        node: NodeId,
+        author: &Author,
+        member_id: MemberId,
         force: bool,
     ) -> Result<Outcome, OperationError> {
-        let outcome = |message| Outcome::of_node(node, message);
+        let outcome = |message| Outcome::for_member(member_id, message);
 
-        if self.read(|state| state.membership().joining_member(node).is_some()) {
-            self.administer(by, MembershipChange::CancelJoin { node })
+        if self.read(|state| state.membership().joining_member(member_id).is_some()) {
+            self.commit_membership_change(author, MembershipChange::CancelJoin { node: member_id })
                 .await?;
-            return Ok(outcome(format!("cancelled the join token of node {node}")));
+            return Ok(outcome(format!(
+                "canceled the join token for member {member_id}"
+            )));
         }
 
         let before = self.voters();
 
-        // A member that is not a voter is a learner, whose removal cannot affect the quorum.
-        if !before.contains(&node) {
-            if !self.status().members.iter().any(|known| known.node == node) {
-                return Err(unknown_node(node));
+        // Removing a learner can't affect the quorum.
+        if !before.contains(&member_id) {
+            if !self
+                .status()
+                .members
+                .iter()
+                .any(|peer| peer.member_id == member_id)
+            {
+                return Err(unknown_member(member_id));
             }
-            let change = Change::new("remove member", self.label(node), "learner", "");
-            let removal = ChangeMembers::RemoveNodes([node].into());
+            let change = Change::new("remove member", self.label(member_id), "learner", "");
+            let removal = ChangeMembers::RemoveNodes([member_id].into());
             operation_result(self.change_members(removal).await)?;
-            self.record(by, change).await;
-            return Ok(outcome(format!("removed learner {node}")));
+            self.record_change(author, change).await;
+            return Ok(outcome(format!("removed learner {member_id}")));
         }
 
         if before.len() == 1 {
             return Err(OperationError::rejected(
-                format!("node {node} is the only voter"),
+                format!("member {member_id} is the only voter"),
                 "add and promote another member first",
             ));
         }
 
-        // A leader cannot remove itself. `step_aside` transfers the leadership and always returns
-        // an error, so that the operation is retried at the new leader.
-        if node == self.node() {
-            self.step_aside(by, Some(node)).await?;
+        // A leader can't remove itself.
+        if member_id == self.member_id() {
+            self.step_down_and_retry(author, Some(member_id)).await?;
         }
 
         let mut after = before.clone();
-        after.remove(&node);
+        after.remove(&member_id);
 
-        // `change_voters` fills in the voters before and after, for the audit log.
-        let change = Change::new("remove member", self.label(node), "", "");
-        let voters = self
-            .change_voters(by, change, &before, after, force)
+        let change = Change::new("remove member", self.label(member_id), "", "");
+        let fault_tolerance = self
+            .change_voters(author, change, &before, after, force)
             .await?;
-        Ok(outcome(format!("removed node {node}; {voters}")))
+        Ok(outcome(format!(
+            "removed member {member_id}; {fault_tolerance}"
+        )))
     }
 
-    /// Transfers leadership before this node is removed or becomes unreachable. Always returns an
-    /// error, so that [`operate`](Self::operate) retries the operation at the new leader.
-    pub(crate) async fn step_aside(
+    /// Transfers leadership before this member is removed or becomes unreachable. Always returns an
+    /// error, so that [`operate`](Self::operate) retries the operation on the new leader.
+    pub(crate) async fn step_down_and_retry(
         &self,
-        by: &Author,
-        going: Option<NodeId>,
+        author: &Author,
+        leaving: Option<MemberId>,
     ) -> Result<(), OperationError> {
         info!(
-            ?going,
-            "transferring leadership before this node is removed"
+            ?leaving,
+            "transferring leadership before this member is removed"
         );
-        self.transfer(by, None).await?;
+        self.transfer(author, None).await?;
         Err(OperationError::Unavailable {
             reason: "the leader changed".to_owned(),
         })
     }
 
-    /// Returns an error unless the node is a learner that has caught up with the log.
+    /// Checks that `member_id` is a learner that has caught up with the log.
     fn check_candidate(
         &self,
-        node: NodeId,
-        voters: &BTreeSet<NodeId>,
+        member_id: MemberId,
+        voters: &BTreeSet<MemberId>,
     ) -> Result<(), OperationError> {
-        if voters.contains(&node) {
+        if voters.contains(&member_id) {
             return Err(OperationError::rejected(
-                format!("node {node} is already a voter"),
+                format!("member {member_id} is already a voter"),
                 "no action is needed",
             ));
         }
-        if self.read(|state| state.membership().joining_member(node).is_some()) {
+        if self.read(|state| state.membership().joining_member(member_id).is_some()) {
             let hint = "start it with its join token first";
             return Err(OperationError::rejected(
-                format!("node {node} has not joined yet"),
+                format!("member {member_id} has not joined yet"),
                 hint,
             ));
         }
 
         let status = self.status();
-        let Some(candidate) = status.members.iter().find(|known| known.node == node) else {
-            return Err(unknown_node(node));
+        let Some(candidate) = status
+            .members
+            .iter()
+            .find(|peer| peer.member_id == member_id)
+        else {
+            return Err(unknown_member(member_id));
         };
         let last = status.last_log_index.unwrap_or_default();
         let behind = last.saturating_sub(candidate.match_index.unwrap_or_default());
         if candidate.match_index.is_none() || behind > LAG_ENTRIES_MAX {
-            let reason = format!("node {node} is {behind} log entries behind");
+            let reason = format!("member {member_id} is {behind} log entries behind");
             return Err(OperationError::rejected(
                 reason,
-                "check that it runs and is reachable, then retry with --wait",
+                "check that it is running and reachable, then retry with --wait",
             ));
         }
         Ok(())
     }
 
-    /// Changes the set of voters through a joint configuration, and records `change` in the audit
-    /// log. A removed voter is no longer a member. Returns a text that says how many failures the
-    /// new voters tolerate.
+    /// Changes the voter set through joint consensus, and records `change` in the audit log with
+    /// the old and new voters filled in. Removed voters leave the cluster. Returns a description of
+    /// the resulting fault tolerance.
     async fn change_voters(
         &self,
-        by: &Author,
+        author: &Author,
         change: Change,
-        before: &BTreeSet<NodeId>,
-        after: BTreeSet<NodeId>,
+        before: &BTreeSet<MemberId>,
+        after: BTreeSet<MemberId>,
         force: bool,
     ) -> Result<String, OperationError> {
         let peers = &self.inner.peers;
-        let members = others(&self.inner.raft, self.node()).await;
+        let members = other_members(&self.inner.raft, self.member_id()).await;
         let request = PeerInfoRequest {
             with_history: true,
             ..peers.peer_info_request()
         };
         let statuses = probe_peers_with(peers, members, &request, RESPONSE_TIMEOUT).await;
 
-        // Enough of the new voters must be running to form a quorum. Otherwise `objection` says why
-        // the change is unsafe.
+        // Enough of the new voters must be running to form a quorum.
         let alive = statuses
             .iter()
-            .filter(|(_, status)| status.takes_part())
-            .map(|(node, _)| *node)
-            .chain([self.node()])
+            .filter(|(_, status)| status.is_available())
+            .map(|(id, _)| *id)
+            .chain([self.member_id()])
             .collect();
-        let objection = quorum::objection(&after, &alive);
-        if !force && let Some(objection) = &objection {
-            let hint = "restart the voters that do not respond first; --force skips this check and may cost the cluster its quorum";
-            return Err(OperationError::rejected(objection, hint));
-        }
-
-        // A removed voter must not take the only copy of an alert with it. `gaps` has, for each
-        // responding member, the alerts that its history lacks.
-        let gaps = statuses
-            .into_iter()
-            .filter_map(|(node, status)| Some((node, status.response.ok()?.missing_alerts)))
-            .chain([(self.node(), Some(self.inner.state.sink.missing()))])
-            .collect();
-        if !force && would_lose_alerts(&gaps, before, &after) {
-            let reason = "its history has alerts that no remaining voter has copied yet";
-            let hint = "retry when `tiercelctl cluster doctor` has no warning; --force may lose alerts of the history";
+        let quorum_error = quorum::shortfall(&after, &alive);
+        if !force && let Some(reason) = &quorum_error {
+            let hint = "restart the unresponsive voters first; --force skips this check, but the cluster \
+                 may lose quorum";
             return Err(OperationError::rejected(reason, hint));
         }
 
-        let tolerated_failures = quorum::strength(after.len());
-        let forced = if objection.is_some() {
+        // Don't remove a voter that holds the only copy of an alert.
+        let gaps = statuses
+            .into_iter()
+            .filter_map(|(id, status)| Some((id, status.response.ok()?.missing_alerts)))
+            .chain([(self.member_id(), Some(self.inner.state.sink.missing()))])
+            .collect();
+        if !force && would_lose_alerts(&gaps, before, &after) {
+            let reason = "the member's history has alerts that no remaining voter has copied yet";
+            let hint = "retry once `tiercelctl cluster doctor` reports no warnings; --force may lose \
+                 alert history";
+            return Err(OperationError::rejected(reason, hint));
+        }
+
+        let fault_tolerance = quorum::describe_fault_tolerance(after.len());
+        let forced = if quorum_error.is_some() {
             ", forced without a quorum"
         } else {
             ""
@@ -429,25 +456,27 @@ impl Cluster {
             self.change_members(ChangeMembers::ReplaceAllVoters(after))
                 .await,
         )?;
-        self.record(by, change).await;
-        Ok(tolerated_failures)
+        self.record_change(author, change).await;
+        Ok(fault_tolerance)
     }
 
-    /// Returns the ID and the name of a member for the audit log, which is kept after the member is
-    /// removed.
-    fn label(&self, node: NodeId) -> String {
+    /// Formats a member's ID and name for the audit log, which outlives the member.
+    fn label(&self, member_id: MemberId) -> String {
         let member = self
             .status()
             .members
             .into_iter()
-            .find(|known| known.node == node);
+            .find(|peer| peer.member_id == member_id);
         format!(
-            "{node} ({})",
-            member.map(|known| known.member.name).unwrap_or_default()
+            "{member_id} ({})",
+            member.map(|peer| peer.member.name).unwrap_or_default()
         )
     }
 
-    pub(crate) async fn change_members(&self, change: ChangeMembers<NodeId, Member>) -> Written {
+    pub(crate) async fn change_members(
+        &self,
+        change: ChangeMembers<MemberId, Member>,
+    ) -> MembershipChangeResult {
         self.inner
             .raft
             .change_membership(change, false)
@@ -455,36 +484,36 @@ impl Cluster {
             .map(drop)
     }
 
-    fn voters(&self) -> BTreeSet<NodeId> {
+    fn voters(&self) -> BTreeSet<MemberId> {
         self.status()
             .members
             .iter()
-            .filter(|known| known.is_voter)
-            .map(|known| known.node)
+            .filter(|peer| peer.is_voter)
+            .map(|peer| peer.member_id)
             .collect()
     }
 
-    /// Returns the other members that respond and are not quarantined.
-    pub(crate) async fn alive(&self) -> BTreeSet<NodeId> {
-        let members = others(&self.inner.raft, self.node()).await;
+    /// Returns the peers that are responding and aren't quarantined.
+    pub(crate) async fn available_peers(&self) -> BTreeSet<MemberId> {
+        let members = other_members(&self.inner.raft, self.member_id()).await;
         let statuses = probe_peers(&self.inner.peers, members).await;
         statuses
             .into_iter()
-            .filter(|(_, peer_status)| peer_status.takes_part())
-            .map(|(node, _)| node)
+            .filter(|(_, peer_status)| peer_status.is_available())
+            .map(|(id, _)| id)
             .collect()
     }
 
-    /// Commits a change to the membership records in the state. Returns the number in the reply,
-    /// such as the ID of an added node.
-    pub(crate) async fn administer(
+    /// Commits a change to the replicated membership records. Returns the value from the reply,
+    /// such as a new member's ID.
+    pub(crate) async fn commit_membership_change(
         &self,
-        by: &Author,
+        author: &Author,
         change: MembershipChange,
-    ) -> Result<NodeId, OperationError> {
+    ) -> Result<MemberId, OperationError> {
         let command = Command::ChangeMembership {
             at: self.now(),
-            author: by.clone(),
+            author: author.clone(),
             change,
         };
         match self.propose(command).await? {
@@ -497,10 +526,10 @@ impl Cluster {
 
     /// Adds a change to the audit log. The change has already been applied, so a failure is only
     /// logged.
-    pub(crate) async fn record(&self, by: &Author, change: Change) {
-        info!(%by, action = &*change.action, object = &*change.object, after = &*change.after, "cluster changed");
+    pub(crate) async fn record_change(&self, author: &Author, change: Change) {
+        info!(%author, action = &*change.action, object = &*change.object, after = &*change.after, "cluster changed");
         if let Err(error) = self
-            .apply_user_action_as_leader(by.clone(), UserAction::Record(change))
+            .apply_user_action_as_leader(author.clone(), UserAction::Record(change))
             .await
         {
             warn!(%error, "failed to add a change to the audit log");
@@ -508,40 +537,39 @@ impl Cluster {
     }
 }
 
-/// Whether a removed voter may have alerts that no remaining voter is known to have. `gaps` has the
-/// numbers of the alerts that each running member lacks, or `None` if the member does not report
-/// them.
+/// Whether a removed voter may hold alerts that no remaining voter is known to have. `gaps` maps
+/// each running member to the alert numbers it is missing, or to `None` if it doesn't report them.
 fn would_lose_alerts(
-    gaps: &BTreeMap<NodeId, Option<Vec<Range<u64>>>>,
-    before: &BTreeSet<NodeId>,
-    after: &BTreeSet<NodeId>,
+    gaps: &BTreeMap<MemberId, Option<Vec<Range<u64>>>>,
+    before: &BTreeSet<MemberId>,
+    after: &BTreeSet<MemberId>,
 ) -> bool {
-    let has_alert = |node: &NodeId, alert: u64, if_unreported: bool| match gaps.get(node) {
+    let has_alert = |id: &MemberId, alert: u64, if_unreported: bool| match gaps.get(id) {
         None => false,
         Some(None) => if_unreported,
         Some(Some(missing)) => !missing.iter().any(|gap| gap.contains(&alert)),
     };
 
-    // It suffices to test the alerts at the edges of gaps, because the set of members that have an
-    // alert changes only there.
+    // The set of members that hold an alert changes only at gap boundaries, so checking those is
+    // enough.
     let all_gaps = gaps.values().flatten().flatten();
     all_gaps.flat_map(|gap| [gap.start, gap.end]).any(|alert| {
         let is_on_removed = before
             .difference(after)
-            .any(|node| has_alert(node, alert, true));
-        is_on_removed && !after.iter().any(|node| has_alert(node, alert, false))
+            .any(|id| has_alert(id, alert, true));
+        is_on_removed && !after.iter().any(|id| has_alert(id, alert, false))
     })
 }
 
-pub(crate) fn unknown_node(node: NodeId) -> OperationError {
+pub(crate) fn unknown_member(member_id: MemberId) -> OperationError {
     OperationError::rejected(
-        format!("there is no node {node} in the cluster"),
+        format!("member {member_id} is not in the cluster"),
         "`tiercelctl cluster status` lists the members",
     )
 }
 
-/// Converts the result of a membership change in openraft to the result of an operation.
-pub(crate) fn operation_result(result: Written) -> Result<(), OperationError> {
+/// Maps openraft membership errors to [`OperationError`].
+pub(crate) fn operation_result(result: MembershipChangeResult) -> Result<(), OperationError> {
     match result {
         Ok(()) => Ok(()),
         Err(RaftError::APIError(ClientWriteError::ChangeMembershipError(
@@ -565,41 +593,40 @@ pub(crate) fn operation_result(result: Written) -> Result<(), OperationError> {
 mod tests {
     use super::*;
 
-    /// Whether removing node 3 would lose alerts. Each text describes one node: the range of alerts
-    /// that it lacks, `old` if it does not report its gaps, or `down`.
-    fn loses(nodes: [&str; 3]) -> bool {
+    /// Whether removing member 3 would lose alerts. Each string describes one member: its range of
+    /// missing alerts, `old` if it doesn't report gaps, or `down`.
+    fn loses_alerts(members: [&str; 3]) -> bool {
         let gap = |text: &str| {
             text.split_once("..")
                 .map(|(start, end)| start.parse().unwrap()..end.parse().unwrap())
         };
-        let running = (1..).zip(nodes).filter(|(_, text)| *text != "down");
-        let gaps = running.map(|(node, text)| {
-            (
-                node,
-                (text != "old").then(|| gap(text).into_iter().collect()),
-            )
-        });
+        let running = (1..).zip(members).filter(|(_, text)| *text != "down");
+        let gaps = running
+            .map(|(id, text)| (id, (text != "old").then(|| gap(text).into_iter().collect())));
         would_lose_alerts(&gaps.collect(), &[1, 2, 3].into(), &[1, 2].into())
     }
 
     #[test]
-    fn removal_is_refused_for_the_alerts_that_members_lack_and_not_for_their_number() {
-        assert!(loses(["50..60", "50..60", "1..41"]));
-        assert!(loses(["1..41", "40..60", ""]), "alert 40");
-        assert!(loses(["1..41", "1..41", "1..40"]), "alert 40");
-        assert!(!loses(["1..41", "41..60", ""]));
-        assert!(!loses(["5..9", "5..9", "1..41"]), "no member has them");
+    fn removal_check_compares_gap_ranges_not_sizes() {
+        assert!(loses_alerts(["50..60", "50..60", "1..41"]));
+        assert!(loses_alerts(["1..41", "40..60", ""]), "alert 40");
+        assert!(loses_alerts(["1..41", "1..41", "1..40"]), "alert 40");
+        assert!(!loses_alerts(["1..41", "41..60", ""]));
+        assert!(
+            !loses_alerts(["5..9", "5..9", "1..41"]),
+            "no member has them"
+        );
     }
 
     #[test]
-    fn member_that_does_not_tell_its_gaps_is_not_relied_on() {
-        assert!(loses(["1..41", "old", ""]));
-        assert!(loses(["1..41", "down", ""]));
-        assert!(loses(["1..41", "1..41", "old"]));
-        assert!(!loses(["", "old", "old"]));
+    fn member_with_unknown_gaps_does_not_count_as_a_copy() {
+        assert!(loses_alerts(["1..41", "old", ""]));
+        assert!(loses_alerts(["1..41", "down", ""]));
+        assert!(loses_alerts(["1..41", "1..41", "old"]));
+        assert!(!loses_alerts(["", "old", "old"]));
         assert!(
-            !loses(["1..41", "1..41", "down"]),
-            "a failed member must be replaced"
+            !loses_alerts(["1..41", "1..41", "down"]),
+            "a failed member must be replaceable"
         );
     }
 }

@@ -1,8 +1,8 @@
-//! Bootstraps a cluster of new nodes: after all of them have responded, the node with the lowest ID
+//! Bootstraps a new cluster. Once every initial member has responded, the one with the lowest ID
 //! initializes the log.
 //!
-//! The bootstrap waits for all nodes, because a member that has lost its disk looks like a new
-//! node. Only the other members can tell that the cluster already exists.
+//! Bootstrap waits for all of them because a member that lost its disk looks brand new. Only its
+//! peers know that the cluster already exists.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -10,79 +10,81 @@ use std::time::Duration;
 
 use crate::failure::{Failure, fail};
 use crate::protocol::peer_info::{MembershipStatus, PeerInfo};
-use crate::protocol::types::{Member, NodeId, Raft};
+use crate::protocol::types::{Member, MemberId, Raft};
 use crate::transport::peers::Peers;
 use crate::transport::probe::{PeerStatus, probe_peers};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use tracing::{error, info, warn};
 
-/// Time between two rounds of probes.
-const ROUND_INTERVAL: Duration = Duration::from_millis(200);
+const PROBE_INTERVAL: Duration = Duration::from_millis(200);
 
-/// Rounds between two warnings that list the missing nodes.
+/// Number of probe rounds between warnings about missing members.
 const ROUNDS_PER_WARNING: u32 = 50;
 
 pub(crate) struct Bootstrap {
     pub(crate) raft: Raft,
     pub(crate) peers: Peers,
-    /// The members in the configuration, including this node.
-    pub(crate) founders: BTreeMap<NodeId, Member>,
+    /// The members listed in `cluster.members`, including this one.
+    pub(crate) initial_members: BTreeMap<MemberId, Member>,
     pub(crate) name: String,
-    /// Whether this node may bootstrap a cluster, or only wait for one.
+    /// If false, this member only waits for a cluster to form.
     pub(crate) may_bootstrap: bool,
     pub(crate) failure: Arc<watch::Sender<Option<Failure>>>,
     pub(crate) stop: CancellationToken,
 }
 
-/// The next step, based on the responses of the other nodes.
+/// What to do next, given the peers' responses.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Decision {
     /// Initialize the log with these members.
-    Bootstrap(BTreeMap<NodeId, Member>),
-    /// Wait until a leader contacts this node, or until it can bootstrap the cluster. The texts say
-    /// what is still missing.
+    Bootstrap(BTreeMap<MemberId, Member>),
+    /// Wait until a leader makes contact or this member can bootstrap. Holds the reasons for
+    /// waiting.
     Wait(Vec<String>),
-    /// Stop, because this node cannot join with its data or configuration.
+    /// Stop, because this member's data or configuration prevents it from joining.
     GiveUp(String),
 }
 
 impl Bootstrap {
-    /// Runs until the node belongs to a cluster, is rejected or stops.
+    /// Runs until this member joins a cluster, is rejected or shuts down.
     pub(crate) async fn run(self) {
-        let own = self.peers.local_node.node;
+        let local_id = self.peers.local_member.member_id;
         for round in 0_u32.. {
-            // An error means that Raft has stopped, which ends the loop too.
+            // An error means Raft has stopped, so exit in that case too.
             if self.raft.is_initialized().await.unwrap_or(true) || self.stop.is_cancelled() {
                 return;
             }
 
-            // The founders are the nodes that `cluster.members` lists.
-            let mut others = self.founders.clone();
-            let own_entry = others.remove(&own);
-            let response = probe_peers(&self.peers, others).await;
-            match decide(own, &self.founders, self.may_bootstrap, &response) {
-                // `members` has the other founders, with the names and disk IDs from their
-                // responses. This node adds itself.
+            let mut others = self.initial_members.clone();
+            let local_entry = others.remove(&local_id);
+            let responses = probe_peers(&self.peers, others).await;
+            match decide(
+                local_id,
+                &self.initial_members,
+                self.may_bootstrap,
+                &responses,
+            ) {
+                // `members` holds only the peers, so add this member.
                 Decision::Bootstrap(mut members) => {
                     let name = self.name.clone();
-                    let disk = self.peers.local_node.disk;
-                    if let Some(own_entry) = own_entry {
+                    let disk = self.peers.local_member.disk;
+                    if let Some(local_entry) = local_entry {
                         let member = Member {
                             name,
                             disk,
-                            ..own_entry
+                            ..local_entry
                         };
-                        members.insert(own, member);
+                        members.insert(local_id, member);
                     }
                     return self.initialize(members).await;
                 }
-                Decision::Wait(obstacles) => {
+                Decision::Wait(blockers) => {
                     if round % ROUNDS_PER_WARNING == ROUNDS_PER_WARNING - 1 {
                         warn!(
-                            node = own,
+                            member = local_id,
                             "the cluster has not formed: {}",
-                            obstacles.join("; ")
+                            blockers.join("; ")
                         );
                     }
                 }
@@ -90,112 +92,120 @@ impl Bootstrap {
             }
 
             tokio::select! {
-                () = tokio::time::sleep(ROUND_INTERVAL) => {}
+                () = tokio::time::sleep(PROBE_INTERVAL) => {}
                 () = self.stop.cancelled() => return,
             }
         }
     }
 
-    async fn initialize(&self, members: BTreeMap<NodeId, Member>) {
+    async fn initialize(&self, members: BTreeMap<MemberId, Member>) {
         let count = members.len();
         match self.raft.initialize(members).await {
             Ok(()) => info!(
-                node = self.peers.local_node.node,
+                member = self.peers.local_member.member_id,
                 members = count,
                 "bootstrapped the cluster"
             ),
-            // Another node may have initialized the cluster first, or this node is stopping. The
-            // error contains the cause.
+            // Another member may have initialized the cluster first, or this one may be shutting
+            // down.
             Err(error) => error!(%error, "failed to bootstrap the cluster"),
         }
     }
 }
 
-/// Decides from the responses of the other nodes whether the node `own` creates the cluster, waits
-/// or gives up. `founders` are the nodes that `cluster.members` lists.
+/// Decides whether to bootstrap, wait or give up, based on the peers' responses.
 pub(crate) fn decide(
-    own: NodeId,
-    founders: &BTreeMap<NodeId, Member>,
+    local_id: MemberId,
+    initial_members: &BTreeMap<MemberId, Member>,
     may_bootstrap: bool,
-    response: &BTreeMap<NodeId, PeerStatus>,
+    responses: &BTreeMap<MemberId, PeerStatus>,
 ) -> Decision {
     let mut members = BTreeMap::new();
-    let mut obstacles = Vec::new();
-    for (node, peer_status) in response {
+    let mut blockers = Vec::new();
+    for (peer_id, peer_status) in responses {
         let Ok(peer_info) = &peer_status.response else {
-            let address = founders.get(node).map_or("", |member| &member.raft);
-            obstacles.extend(peer_status.failure(*node, address));
+            let address = initial_members
+                .get(peer_id)
+                .map_or("", |member| &member.raft);
+            blockers.extend(peer_status.failure(*peer_id, address));
             continue;
         };
-        if let Some(objection) = objection(own, *node, founders, peer_info) {
-            return Decision::GiveUp(objection);
+        if let Some(reason) = find_conflict(local_id, *peer_id, initial_members, peer_info) {
+            return Decision::GiveUp(reason);
         }
 
         if peer_info.has_members {
-            obstacles.push(format!(
-                "node {node} is a member already, and its leader has not contacted node {own} yet"
+            blockers.push(format!(
+                "member {peer_id} is already in a cluster, whose leader has not contacted member \
+                 {local_id} yet"
             ));
-        } else if let Some(member) = founders.get(node) {
+        } else if let Some(member) = initial_members.get(peer_id) {
             let member = Member {
                 name: peer_info.name.clone(),
                 disk: peer_info.disk,
                 ..member.clone()
             };
-            members.insert(*node, member);
+            members.insert(*peer_id, member);
         }
     }
 
-    // Only the node with the lowest ID initializes the log, so that exactly one cluster is created.
-    let first = founders.keys().next().copied().unwrap_or(own);
-    if obstacles.is_empty() && first == own && may_bootstrap {
+    // Only the member with the lowest ID initializes the log, so that exactly one cluster is
+    // created.
+    let first = initial_members.keys().next().copied().unwrap_or(local_id);
+    if blockers.is_empty() && first == local_id && may_bootstrap {
         return Decision::Bootstrap(members);
     }
-    if obstacles.is_empty() {
-        obstacles.push(format!(
-            "node {first} has not bootstrapped it; `cluster.bootstrap` must be true on node {first}"
+    if blockers.is_empty() {
+        blockers.push(format!(
+            "member {first} has not bootstrapped it; `cluster.bootstrap` must be true on member \
+             {first}"
         ));
     }
-    Decision::Wait(obstacles)
+    Decision::Wait(blockers)
 }
 
-/// Returns why the node `own` cannot form a cluster with `node`, which has sent `peer_info`.
-fn objection(
-    own: NodeId,
-    node: NodeId,
-    founders: &BTreeMap<NodeId, Member>,
+/// Returns the reason, if any, why this member can't form a cluster with `peer_id`.
+fn find_conflict(
+    local_id: MemberId,
+    peer_id: MemberId,
+    initial_members: &BTreeMap<MemberId, Member>,
     peer_info: &PeerInfo,
 ) -> Option<String> {
-    let address = founders.get(&node).map_or("", |member| &member.raft);
-    if peer_info.node != node {
-        let found = peer_info.node;
+    let address = initial_members
+        .get(&peer_id)
+        .map_or("", |member| &member.raft);
+    if peer_info.member_id != peer_id {
+        let found = peer_info.member_id;
         return Some(format!(
-            "node {found} responds at {address}, but cluster.members lists it as node {node}"
+            "member {found} is responding at {address}, but cluster.members lists that address \
+             for member {peer_id}"
         ));
     }
 
-    // A peer that already belongs to a cluster says what that cluster knows about `own`.
+    // A peer that is already in a cluster reports this member's status there.
     if peer_info.has_members {
         return match peer_info.membership_status {
             MembershipStatus::Member => None,
-            MembershipStatus::Stranger | MembershipStatus::Foreign => Some(format!(
-                "node {node} at {address} belongs to a cluster without node {own}; add this node with \
-                 `tiercelctl cluster add`"
+            MembershipStatus::Unknown | MembershipStatus::OtherCluster => Some(format!(
+                "member {peer_id} at {address} belongs to a cluster that does not include member \
+                 {local_id}; add this member with `tiercelctl cluster add`"
             )),
-            MembershipStatus::OtherDisk
-            | MembershipStatus::Departed
-            | MembershipStatus::Superseded => peer_info.membership_status.objection(own),
+            MembershipStatus::DiskMismatch
+            | MembershipStatus::Removed
+            | MembershipStatus::Superseded => peer_info.membership_status.stop_reason(local_id),
         };
     }
 
-    // The peer is new too, so both nodes must have the same list of founders.
-    let ours: BTreeMap<NodeId, String> = founders
+    // The peer is new too, so the two must agree on the initial members.
+    let ours: BTreeMap<MemberId, String> = initial_members
         .iter()
         .map(|(id, member)| (*id, member.raft.clone()))
         .collect();
-    (peer_info.founders != ours).then(|| {
+    (peer_info.initial_members != ours).then(|| {
         format!(
-            "cluster.members differ: node {node} has {:?}, this node has {ours:?}; they must be the same on all nodes",
-            peer_info.founders
+            "cluster.members mismatch: member {peer_id} has {:?}, but this member has {ours:?}; the \
+             list must be identical on all members",
+            peer_info.initial_members
         )
     })
 }
@@ -207,41 +217,41 @@ mod tests {
 
     use super::*;
 
-    fn founders() -> BTreeMap<NodeId, Member> {
+    fn initial_members() -> BTreeMap<MemberId, Member> {
         (1..=3)
             .map(|id| (id, Member::at(format!("{id}:5051"), format!("{id}:5050"))))
             .collect()
     }
 
-    fn new_node(node: NodeId) -> PeerInfo {
-        let founders = founders()
+    fn new_member(member_id: MemberId) -> PeerInfo {
+        let initial_members = initial_members()
             .iter()
             .map(|(id, member)| (*id, member.raft.clone()))
             .collect();
         let text = format!(
-            r#"{{"node": {node}, "name": "node-{node}", "disk": "{}"}}"#,
-            Uuid::from_u128(node.into())
+            r#"{{"member_id": {member_id}, "name": "member-{member_id}", "disk": "{}"}}"#,
+            Uuid::from_u128(member_id.into())
         );
         PeerInfo {
-            founders,
+            initial_members,
             ..serde_json::from_str(&text).unwrap()
         }
     }
 
-    fn response(answers: impl IntoIterator<Item = PeerInfo>) -> BTreeMap<NodeId, PeerStatus> {
-        let silent = Err(WireError::new(ErrorCode::Timeout, "silent"));
-        let silent = PeerStatus {
-            response: silent,
+    fn probe_results(infos: impl IntoIterator<Item = PeerInfo>) -> BTreeMap<MemberId, PeerStatus> {
+        let timeout = Err(WireError::new(ErrorCode::Timeout, "timed out"));
+        let unreachable = PeerStatus {
+            response: timeout,
             round_trip: Duration::ZERO,
             clock_skew_ms: 0,
         };
-        let mut all: BTreeMap<_, _> = (1..=3).map(|id| (id, silent.clone())).collect();
-        for answer in answers {
+        let mut all: BTreeMap<_, _> = (1..=3).map(|id| (id, unreachable.clone())).collect();
+        for info in infos {
             all.insert(
-                answer.node,
+                info.member_id,
                 PeerStatus {
-                    response: Ok(answer),
-                    ..silent.clone()
+                    response: Ok(info),
+                    ..unreachable.clone()
                 },
             );
         }
@@ -249,63 +259,79 @@ mod tests {
     }
 
     fn without(
-        own: NodeId,
-        mut response: BTreeMap<NodeId, PeerStatus>,
-    ) -> BTreeMap<NodeId, PeerStatus> {
-        response.remove(&own);
-        response
+        local_id: MemberId,
+        mut responses: BTreeMap<MemberId, PeerStatus>,
+    ) -> BTreeMap<MemberId, PeerStatus> {
+        responses.remove(&local_id);
+        responses
     }
 
     #[test]
-    fn first_node_forms_the_cluster_when_all_have_met() {
-        let one_is_missing = without(1, response([new_node(2)]));
-        let expected = Decision::Wait(vec!["node 3 (3:5051) was not reached: silent".to_owned()]);
-        assert_eq!(decide(1, &founders(), true, &one_is_missing), expected);
-        let all = response([new_node(1), new_node(2), new_node(3)]);
-        let Decision::Bootstrap(members) = decide(1, &founders(), true, &without(1, all.clone()))
+    fn lowest_id_bootstraps_once_all_members_respond() {
+        let partial_results = without(1, probe_results([new_member(2)]));
+        let expected = Decision::Wait(vec![
+            "member 3 (3:5051) is unreachable: timed out".to_owned(),
+        ]);
+        assert_eq!(
+            decide(1, &initial_members(), true, &partial_results),
+            expected
+        );
+        let all = probe_results([new_member(1), new_member(2), new_member(3)]);
+        let Decision::Bootstrap(members) =
+            decide(1, &initial_members(), true, &without(1, all.clone()))
         else {
-            panic!("all have met")
+            panic!("expected to bootstrap once all members responded")
         };
         assert_eq!(members[&3].disk, Uuid::from_u128(3));
-        assert_eq!(members[&3].name, "node-3");
-        for (own, may_bootstrap) in [(2, true), (1, false)] {
-            let Decision::Wait(obstacles) =
-                decide(own, &founders(), may_bootstrap, &without(own, all.clone()))
-            else {
-                panic!("only node 1 may bootstrap, and only if it is configured")
+        assert_eq!(members[&3].name, "member-3");
+        for (local_id, may_bootstrap) in [(2, true), (1, false)] {
+            let Decision::Wait(blockers) = decide(
+                local_id,
+                &initial_members(),
+                may_bootstrap,
+                &without(local_id, all.clone()),
+            ) else {
+                panic!("only member 1 may bootstrap, and only if configured to")
             };
             assert!(
-                obstacles[0].starts_with("node 1 has not bootstrapped it; "),
-                "{obstacles:?}"
+                blockers[0].starts_with("member 1 has not bootstrapped it; "),
+                "{blockers:?}"
             );
         }
     }
 
     #[test]
-    fn node_that_lost_its_disk_is_detected_by_any_member() {
-        let knows_better = PeerInfo {
+    fn any_peer_detects_a_lost_disk() {
+        let existing_member = PeerInfo {
             has_members: true,
-            membership_status: MembershipStatus::OtherDisk,
-            ..new_node(3)
+            membership_status: MembershipStatus::DiskMismatch,
+            ..new_member(3)
         };
-        let Decision::GiveUp(reason) =
-            decide(1, &founders(), true, &without(1, response([knows_better])))
-        else {
-            panic!("rejected")
+        let Decision::GiveUp(reason) = decide(
+            1,
+            &initial_members(),
+            true,
+            &without(1, probe_results([existing_member])),
+        ) else {
+            panic!("expected GiveUp")
         };
-        assert!(reason.starts_with("node 1 lost its disk"), "{reason}");
+        assert!(reason.starts_with("member 1 lost its disk"), "{reason}");
     }
 
     #[test]
-    fn lists_that_differ_form_nothing() {
-        let mut other = new_node(2);
-        other.founders.remove(&3);
-        let Decision::GiveUp(reason) = decide(1, &founders(), true, &without(1, response([other])))
-        else {
-            panic!("rejected")
+    fn mismatched_member_lists_prevent_bootstrap() {
+        let mut other = new_member(2);
+        other.initial_members.remove(&3);
+        let Decision::GiveUp(reason) = decide(
+            1,
+            &initial_members(),
+            true,
+            &without(1, probe_results([other])),
+        ) else {
+            panic!("expected GiveUp")
         };
         assert!(
-            reason.contains("cluster.members differ: node 2 has"),
+            reason.contains("cluster.members mismatch: member 2 has"),
             "{reason}"
         );
     }

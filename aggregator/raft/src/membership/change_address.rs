@@ -1,110 +1,121 @@
-//! Changes the addresses of a member. Its ID, disk and vote stay the same.
+//! Changes a member's addresses. Its ID, disk and vote stay the same.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
 use crate::cluster::Cluster;
 use crate::cluster::status::MemberStatus;
-use crate::membership::admin::{operation_result, unknown_node};
+use crate::membership::admin::{operation_result, unknown_member};
 use crate::protocol::operation::{OperationError, Outcome};
-use crate::protocol::types::{Member, NodeId};
+use crate::protocol::types::{Member, MemberId};
 use crate::quorum;
 use openraft::ChangeMembers;
 use tiercel_state::{Author, Change};
 
-/// How long the node may take to respond at its new address.
+/// Timeout for probing the new address.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Which node responds at an address.
+/// Who responded at the new address.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Responder {
-    /// The member whose address is changed.
-    Itself,
-    /// Another node, or the same node with another disk.
-    Another(NodeId),
+    /// The member whose address is being changed.
+    SameMember,
+    /// A different member, or the same ID with a different disk.
+    OtherMember(MemberId),
     NoResponse,
 }
 
 impl Cluster {
-    /// Changes the addresses of a member, before or after the member itself has moved.
+    /// Changes a member's addresses, either before or after it moves.
     pub(crate) async fn change_address(
         &self,
-        by: &Author,
-        node: NodeId,
+        author: &Author,
+        member_id: MemberId,
         raft: String,
         ingest: String,
         force: bool,
     ) -> Result<Outcome, OperationError> {
         let members = self.status().members;
-        let Some(known) = members.iter().find(|known| known.node == node) else {
-            return Err(unknown_node(node));
+        let Some(current) = members.iter().find(|peer| peer.member_id == member_id) else {
+            return Err(unknown_member(member_id));
         };
-        if known.member.raft == raft && known.member.ingest == ingest {
-            let message = format!(
-                "node {node} already has the addresses {raft} (raft) and {ingest} (ingest)"
-            );
-            return Ok(Outcome::of_node(node, message));
+        if current.member.raft == raft && current.member.ingest == ingest {
+            let message =
+                format!("member {member_id} already uses {raft} (raft) and {ingest} (ingest)");
+            return Ok(Outcome::for_member(member_id, message));
         }
 
-        check_addresses_are_free(&members, node, &raft, &ingest)?;
-        let responder = self.find_responder(node, &known.member, &raft).await;
-        if let Responder::Another(other) = responder {
-            let reason = format!("node {other} responds at {raft}, not node {node}");
+        check_addresses_are_free(&members, member_id, &raft, &ingest)?;
+        let responder = self.find_responder(member_id, &current.member, &raft).await;
+        if let Responder::OtherMember(other) = responder {
+            let reason =
+                format!("expected member {member_id} at {raft}, but member {other} responded");
             return Err(OperationError::rejected(
                 reason,
-                "check the address, and that data_dir belongs to member.id",
+                "check the address, and that data_dir matches member.id",
             ));
         }
 
-        let voters: BTreeSet<NodeId> = members
+        let voters: BTreeSet<MemberId> = members
             .iter()
-            .filter(|known| known.is_voter)
-            .map(|known| known.node)
+            .filter(|peer| peer.is_voter)
+            .map(|peer| peer.member_id)
             .collect();
-        // The other members could not reach a leader that does not respond at its new address, so
-        // another voter must lead first. A single voter remains the leader. `step_aside` always
-        // returns an error, so that the operation is retried at the new leader.
-        if node == self.node() && voters.len() > 1 && responder == Responder::NoResponse {
-            self.step_aside(by, Some(node)).await?;
+        // If the leader isn't responding at its new address yet, the change would cut it off from
+        // its peers, so hand over leadership first. A lone voter remains the leader.
+        if member_id == self.member_id() && voters.len() > 1 && responder == Responder::NoResponse {
+            self.step_down_and_retry(author, Some(member_id)).await?;
         }
 
         // After the change, a member that does not respond at its new address is unreachable.
-        let mut alive = self.alive().await;
-        alive.insert(self.node());
-        if responder == Responder::NoResponse && node != self.node() {
-            alive.remove(&node);
+        let mut alive = self.available_peers().await;
+        alive.insert(self.member_id());
+        if responder == Responder::NoResponse && member_id != self.member_id() {
+            alive.remove(&member_id);
         }
-        if let Some(objection) = quorum::objection(&voters, &alive).filter(|_| !force) {
+        if let Some(reason) = quorum::shortfall(&voters, &alive).filter(|_| !force) {
             return Err(OperationError::rejected(
-                objection,
-                "start the node at its new address, or restart the voters that do not respond; --force skips this check",
+                reason,
+                "start the member at its new address, or restart the unresponsive voters; --force \
+                 skips this check",
             ));
         }
 
         let member = Member {
             raft: raft.clone(),
             ingest: ingest.clone(),
-            ..known.member.clone()
+            ..current.member.clone()
         };
-        let update = ChangeMembers::SetNodes([(node, member)].into());
+        let update = ChangeMembers::SetNodes([(member_id, member)].into());
         operation_result(self.change_members(update).await)?;
-        let before = format!("{}, {} for agents", known.member.raft, known.member.ingest);
+        let before = format!(
+            "{}, {} for agents",
+            current.member.raft, current.member.ingest
+        );
         let after = format!("{raft}, {ingest} for agents");
-        self.record(by, Change::new("update addresses", node, before, after))
-            .await;
+        self.record_change(
+            author,
+            Change::new("update addresses", member_id, before, after),
+        )
+        .await;
 
-        let next = match responder {
-            Responder::Itself => "it responds there",
-            Responder::NoResponse | Responder::Another(_) => {
-                "it does not respond there yet: start it with this address"
+        let note = match responder {
+            Responder::SameMember => "it is responding there",
+            Responder::NoResponse | Responder::OtherMember(_) => {
+                "it is not responding there yet: start it with the new address"
             }
         };
         let message =
-            format!("node {node} has the addresses {raft} (raft) and {ingest} (ingest); {next}");
-        Ok(Outcome::of_node(node, message))
+            format!("member {member_id} now uses {raft} (raft) and {ingest} (ingest); {note}");
+        Ok(Outcome::for_member(member_id, message))
     }
 
-    async fn find_responder(&self, node: NodeId, member: &Member, address: &str) -> Responder {
+    async fn find_responder(
+        &self,
+        member_id: MemberId,
+        member: &Member,
+        address: &str,
+    ) -> Responder {
         let request = self.inner.peers.peer_info_request();
         match self
             .inner
@@ -112,25 +123,27 @@ impl Cluster {
             .probe(address, &request, RESPONSE_TIMEOUT)
             .await
         {
-            Ok((found, _)) if found.node == node && found.disk == member.disk => Responder::Itself,
-            Ok((found, _)) => Responder::Another(found.node),
+            Ok((peer, _)) if peer.member_id == member_id && peer.disk == member.disk => {
+                Responder::SameMember
+            }
+            Ok((peer, _)) => Responder::OtherMember(peer.member_id),
             Err(_) => Responder::NoResponse,
         }
     }
 }
 
-/// Fails if a member other than `node` has one of these addresses.
+/// Fails if a member other than `member_id` has one of these addresses.
 fn check_addresses_are_free(
     members: &[MemberStatus],
-    node: NodeId,
+    member_id: MemberId,
     raft: &str,
     ingest: &str,
 ) -> Result<(), OperationError> {
-    for other in members.iter().filter(|other| other.node != node) {
+    for other in members.iter().filter(|other| other.member_id != member_id) {
         if other.member.raft == raft || other.member.ingest == ingest {
             let reason = format!(
-                "node {} ({}) already has this address",
-                other.node, other.member.name
+                "member {} ({}) already has this address",
+                other.member_id, other.member.name
             );
             return Err(OperationError::rejected(
                 reason,

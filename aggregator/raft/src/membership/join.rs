@@ -1,4 +1,5 @@
-//! Joins a cluster: the new node sends its join token to any member and is admitted as a learner.
+//! Joins a cluster. A new member sends its join token to any existing member and is admitted as a
+//! learner.
 
 use std::path::Path;
 use std::time::Duration;
@@ -11,28 +12,28 @@ use crate::log::{LOG_FILE, LogError, LogOwner, assign_log, log_owner};
 use crate::membership::admin::OPERATION_TIMEOUT;
 use crate::protocol::join_token::{JoinRequest, JoinToken};
 use crate::protocol::operation::{OperationError, Outcome};
-use crate::protocol::types::NodeId;
+use crate::protocol::types::MemberId;
 use crate::protocol::wire::encode;
 use crate::transport::peers::{call, client};
 
-/// How many times all addresses in the join token are tried.
+/// How many times to try each address in the join token.
 const ROUNDS_MAX: usize = 30;
-const ROUND_PAUSE: Duration = Duration::from_secs(1);
+const RETRY_DELAY: Duration = Duration::from_secs(1);
 
-/// Why a node did not become a member.
+/// An error joining a cluster.
 #[derive(Debug, thiserror::Error)]
 pub enum JoinError {
     /// The log in the data directory cannot be used.
     #[error(transparent)]
     Log(#[from] LogError),
     /// The data directory cannot be created.
-    #[error("failed to create data folder")]
-    Folder(#[source] std::io::Error),
-    /// The cluster rejected the node, for example because the join token is invalid.
-    #[error("the cluster rejected this node: {0}")]
+    #[error("failed to create data directory")]
+    DataDir(#[source] std::io::Error),
+    /// The cluster rejected the request, for example because the join token is invalid.
+    #[error("the cluster rejected this member: {0}")]
     Rejected(String),
-    /// No member admitted the node in time.
-    #[error("failed to reach any member of the cluster: {0}")]
+    /// No member accepted the request in time.
+    #[error("failed to reach any cluster member: {0}")]
     Unreachable(String),
 }
 
@@ -42,8 +43,8 @@ pub fn has_log(data: &Path) -> bool {
 }
 
 /// Returns the owner of the log in this data directory, or `None` if there is no log yet. Fails if
-/// the log is lost.
-pub fn owner_of(data: &Path) -> Result<Option<LogOwner>, LogError> {
+/// the log was lost.
+pub fn data_dir_owner(data: &Path) -> Result<Option<LogOwner>, LogError> {
     check_log_exists(data)?;
     if has_log(data) {
         log_owner(&data.join(LOG_FILE)).map(Some)
@@ -52,50 +53,55 @@ pub fn owner_of(data: &Path) -> Result<Option<LogOwner>, LogError> {
     }
 }
 
-/// Joins the cluster with this data directory and returns the node ID. If the node is already a
-/// member, the join token is ignored.
+/// Joins the cluster and returns the member ID. Ignores the token if the data directory already
+/// belongs to a member.
 pub async fn join(
     data: &Path,
     token: &JoinToken,
     credentials: &Credentials,
-) -> Result<NodeId, JoinError> {
-    std::fs::create_dir_all(data).map_err(JoinError::Folder)?;
+) -> Result<MemberId, JoinError> {
+    std::fs::create_dir_all(data).map_err(JoinError::DataDir)?;
     let path = data.join(LOG_FILE);
 
-    // Opening a new log creates its disk ID. It gets a node ID only after the node has joined.
-    let LogOwner { node, disk, .. } = log_owner(&path)?;
-    if let Some(node) = node {
-        info!(node, "this node is already a member, join token ignored");
-        return Ok(node);
+    // Creating the log generates its disk ID. The member ID is stored only after the join succeeds.
+    let LogOwner {
+        member_id, disk, ..
+    } = log_owner(&path)?;
+    if let Some(member_id) = member_id {
+        info!(
+            member = member_id,
+            "already a cluster member, ignoring join token"
+        );
+        return Ok(member_id);
     }
 
     let request = JoinRequest {
-        node: token.node,
+        member_id: token.member_id,
         token: token.digest(),
         disk,
     };
-    let outcome = ask(token, &request, &ClientTls::new(credentials)).await?;
+    let outcome = request_join(token, &request, &ClientTls::new(credentials)).await?;
     info!(
-        node = token.node,
+        member = token.member_id,
         outcome = outcome.message,
         "joined the cluster"
     );
 
-    assign_log(&path, token.node)?;
-    Ok(token.node)
+    assign_log(&path, token.member_id)?;
+    Ok(token.member_id)
 }
 
-/// Sends the join request to the members in the token, one after the other and in several rounds,
-/// until a member admits or rejects the node.
-async fn ask(
+/// Sends the join request to each address in the token in turn, retrying until it is accepted or
+/// rejected.
+async fn request_join(
     token: &JoinToken,
     request: &JoinRequest,
     tls: &ClientTls,
 ) -> Result<Outcome, JoinError> {
     let mut last_error = "the join token contains no addresses".to_owned();
     for _ in 0..ROUNDS_MAX {
-        for address in &token.through {
-            let answer = match (client(tls, address), encode(request)) {
+        for address in &token.addresses {
+            let response = match (client(tls, address), encode(request)) {
                 (Ok(mut client), Ok(body)) => {
                     call(OPERATION_TIMEOUT, body, |request| client.join(request)).await
                 }
@@ -103,8 +109,8 @@ async fn ask(
                 (_, Err(error)) => Err(error),
             };
 
-            // The outer result is that of the call, and the inner one is the member's decision.
-            last_error = match answer {
+            // The outer result is the RPC status, and the inner one is the member's decision.
+            last_error = match response {
                 Ok(Ok(outcome)) => return Ok(outcome),
                 Ok(Err(OperationError::Rejected { reason, hint })) => {
                     return Err(JoinError::Rejected(format!("{reason}; {hint}")));
@@ -120,7 +126,7 @@ async fn ask(
                 "failed to join through this member, trying the next one"
             );
         }
-        tokio::time::sleep(ROUND_PAUSE).await;
+        tokio::time::sleep(RETRY_DELAY).await;
     }
     Err(JoinError::Unreachable(last_error))
 }

@@ -1,9 +1,8 @@
-//! Members of the cluster: bootstrap, join, changes of voters and addresses, and leadership
-//! transfer.
+//! Cluster membership: bootstrapping, joining, voter and address changes, and leadership transfer.
 
 pub(crate) mod admin;
 pub(crate) mod bootstrap;
 pub(crate) mod change_address;
-pub(crate) mod feature_level;
+pub(crate) mod finalize_upgrade;
 pub(crate) mod join;
 pub(crate) mod leadership_transfer;

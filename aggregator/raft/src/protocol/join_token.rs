@@ -1,41 +1,44 @@
-//! Join token: the one-time secret that admits a new member.
+//! Join tokens and join requests.
 
 use std::fmt;
 use std::str::FromStr;
 
-use crate::protocol::types::NodeId;
+use crate::protocol::types::MemberId;
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use ring::digest;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-/// Prefix of every join token, by which people and secret scanners can identify it.
+/// Makes join tokens recognizable to people and secret scanners.
 const PREFIX: &str = "tiercel-join-";
 
 /// One-time secret that admits one new member.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct JoinToken {
     /// The ID that the new member will have.
-    pub node: NodeId,
+    pub member_id: MemberId,
     secret: [u8; 16],
     /// Addresses of members that can admit the new member.
-    pub(crate) through: Vec<String>,
+    pub(crate) addresses: Vec<String>,
 }
 
 impl JoinToken {
-    pub(crate) fn new(through: Vec<String>) -> Self {
+    pub(crate) fn new(addresses: Vec<String>) -> Self {
         Self {
-            node: 0,
+            member_id: 0,
             secret: *Uuid::new_v4().as_bytes(),
-            through,
+            addresses,
         }
     }
 
     /// Returns the SHA-256 of the secret. The cluster stores only this digest.
     pub fn digest(&self) -> [u8; 32] {
         let digest = digest::digest(&digest::SHA256, &self.secret);
-        digest.as_ref().try_into().expect("SHA-256 has 32 bytes")
+        digest
+            .as_ref()
+            .try_into()
+            .expect("a SHA-256 digest is 32 bytes")
     }
 }
 
@@ -43,7 +46,7 @@ impl fmt::Debug for JoinToken {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter
             .debug_struct("JoinToken")
-            .field("node", &self.node)
+            .field("member", &self.member_id)
             .finish_non_exhaustive()
     }
 }
@@ -55,7 +58,7 @@ impl fmt::Display for JoinToken {
     }
 }
 
-/// The text is not a valid join token.
+/// An error parsing a join token.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("invalid join token: expected {PREFIX}... as printed by `tiercelctl cluster add`")]
 pub struct JoinTokenError;
@@ -72,10 +75,10 @@ impl FromStr for JoinToken {
     }
 }
 
-/// Request of a new node to join the cluster.
+/// A new member's request to join the cluster.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct JoinRequest {
-    pub(crate) node: NodeId,
+    pub(crate) member_id: MemberId,
     pub(crate) token: [u8; 32],
     pub(crate) disk: Uuid,
 }
@@ -85,9 +88,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn token_is_one_word_and_is_not_shown_by_accident() {
+    fn token_round_trips_and_is_redacted_in_debug_output() {
         let token = JoinToken {
-            node: 4,
+            member_id: 4,
             ..JoinToken::new(vec!["one:5051".to_owned()])
         };
         let text = token.to_string();
@@ -96,7 +99,7 @@ mod tests {
             "{text}"
         );
         assert_eq!(format!(" {text}\n").parse(), Ok(token.clone()));
-        assert_eq!(format!("{token:?}"), "JoinToken { node: 4, .. }");
+        assert_eq!(format!("{token:?}"), "JoinToken { member: 4, .. }");
         assert_eq!(
             "tiercel-join-nonsense!".parse::<JoinToken>(),
             Err(JoinTokenError)

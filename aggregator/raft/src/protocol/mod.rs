@@ -1,4 +1,4 @@
-//! Messages between members, and their types.
+//! The messages that members exchange.
 
 pub(crate) mod join_token;
 pub(crate) mod operation;

@@ -1,72 +1,71 @@
-//! Changes of the cluster that operators request. Any member accepts them and forwards them to the
-//! leader.
+//! Cluster changes requested by operators. Any member accepts them and forwards them to the leader.
 
 use crate::protocol::join_token::JoinToken;
 use crate::protocol::proposal::ProposeError;
-use crate::protocol::types::NodeId;
+use crate::protocol::types::MemberId;
 use serde::{Deserialize, Serialize};
 use tiercel_state::{Author, MembershipError};
 use uuid::Uuid;
 
-/// A change of the cluster.
+/// A change to the cluster.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Operation {
     /// Create a join token for a new member.
     Add {
-        /// The name in the certificate of the new member.
+        /// The name in the new member's certificate.
         name: String,
-        /// The address of the new member for peers.
+        /// The address that peers connect to.
         raft: String,
-        /// The address of the new member for agents.
+        /// The address that agents connect to.
         ingest: String,
     },
-    /// Admit a node that presents its join token. The node itself sends this request.
+    /// Admit a new member that presents its join token. Sent by the new member itself.
     Join {
         /// The ID in the join token.
-        node: NodeId,
+        member_id: MemberId,
         /// SHA-256 of the secret in the join token.
         token: [u8; 32],
         name: String,
-        /// Identifies the disk of the node.
+        /// The new member's disk ID.
         disk: Uuid,
     },
     /// Promote a learner to a voter. The learner must have caught up with the log.
     Promote {
         /// The learner.
-        node: NodeId,
+        member_id: MemberId,
         /// Skip the check that enough voters respond.
         force: bool,
     },
-    /// Remove a member, or cancel the join token of a node that has not joined yet.
+    /// Remove a member, or cancel an unused join token.
     Remove {
-        /// The member or the joining node.
-        node: NodeId,
+        /// The current or joining member.
+        member_id: MemberId,
         /// Skip the check that enough voters respond.
         force: bool,
     },
-    /// Replace a voter by a learner that has caught up, in one step.
+    /// Atomically replace a voter with a learner that has caught up.
     Replace {
         /// The voter to remove.
-        old: NodeId,
+        old: MemberId,
         /// The learner to promote.
-        new: NodeId,
+        new: MemberId,
         /// Skip the check that enough voters respond.
         force: bool,
     },
     /// Transfer leadership to another voter.
     Transfer {
         /// The new leader; by default the reachable voter with the highest match index.
-        to: Option<NodeId>,
+        to: Option<MemberId>,
     },
     /// Finalize an upgrade: use the newest data format that all members support.
     FinalizeUpgrade,
-    /// Change the addresses of a member.
+    /// Change a member's addresses.
     ChangeAddresses {
-        /// The member.
-        node: NodeId,
-        /// The new address of the member for peers.
+        /// The member to update.
+        member_id: MemberId,
+        /// The new address that peers connect to.
         raft: String,
-        /// The new address of the member for agents.
+        /// The new address that agents connect to.
         ingest: String,
         /// Skip the check that enough voters respond.
         force: bool,
@@ -76,7 +75,7 @@ pub enum Operation {
 /// An operation that a member forwards to the leader.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct OperateRequest {
-    pub(crate) by: Author,
+    pub(crate) author: Author,
     pub(crate) operation: Operation,
 }
 
@@ -85,27 +84,27 @@ pub(crate) struct OperateRequest {
 pub struct Outcome {
     /// Description of the result for the operator.
     pub message: String,
-    /// The affected node.
-    pub node: Option<NodeId>,
-    /// The join token for a new member. It is a secret.
+    /// The affected member.
+    pub member_id: Option<MemberId>,
+    /// The secret join token for a new member.
     pub token: Option<JoinToken>,
 }
 
 impl Outcome {
-    /// Creates an outcome that concerns the whole cluster.
-    pub(crate) fn of_cluster(message: String) -> Self {
+    /// Creates a cluster-wide outcome.
+    pub(crate) fn for_cluster(message: String) -> Self {
         Self {
             message,
-            node: None,
+            member_id: None,
             token: None,
         }
     }
 
-    /// Creates an outcome that concerns one node.
-    pub(crate) fn of_node(node: NodeId, message: String) -> Self {
+    /// Creates an outcome for one member.
+    pub(crate) fn for_member(member_id: MemberId, message: String) -> Self {
         Self {
             message,
-            node: Some(node),
+            member_id: Some(member_id),
             token: None,
         }
     }
@@ -114,20 +113,21 @@ impl Outcome {
 /// Why an operation failed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error, Serialize, Deserialize)]
 pub enum OperationError {
-    /// The operation is not possible in the current state of the cluster. Nothing was changed.
+    /// The operation isn't possible in the cluster's current state. Nothing was changed.
     #[error("{reason}")]
     Rejected {
         reason: String,
         /// The next step for the operator.
         hint: String,
     },
-    /// The operation is temporarily not possible, for example during an election. Nothing was
+    /// The operation is temporarily unavailable, for example during an election. Nothing was
     /// changed.
     #[error("{reason}")]
     Unavailable { reason: String },
     /// The leader changed or did not respond in time. The change may have been applied.
     #[error(
-        "the leader did not respond in time, the change may have been applied; check `tiercelctl cluster status` before you retry"
+        "the leader did not respond in time, but the change may have been applied; check \
+         `tiercelctl cluster status` before retrying"
     )]
     Unknown,
 }
@@ -151,7 +151,7 @@ impl From<MembershipError> for OperationError {
     fn from(error: MembershipError) -> Self {
         Self::rejected(
             error.to_string(),
-            "`tiercelctl cluster status` lists members and joining nodes",
+            "`tiercelctl cluster status` lists current and joining members",
         )
     }
 }

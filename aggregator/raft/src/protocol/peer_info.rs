@@ -1,11 +1,11 @@
-//! Status that nodes report to each other. It is encoded as JSON with default values, because nodes
-//! of different releases exchange it during an upgrade.
+//! The status that members report to each other. It is encoded as JSON with field defaults, because
+//! different releases exchange it during an upgrade.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::time::Duration;
 
-use crate::protocol::types::NodeId;
+use crate::protocol::types::MemberId;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use tiercel_health::Component;
@@ -13,76 +13,76 @@ use tiercel_proto::error::{ErrorCode, WireError};
 use tiercel_state::UnixMillis;
 use uuid::Uuid;
 
-/// Identifies the requesting node.
+/// Identifies the requesting member.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct PeerInfoRequest {
-    pub(crate) node: NodeId,
+    pub(crate) member_id: MemberId,
     pub(crate) disk: Uuid,
     pub(crate) cluster: Option<Uuid>,
-    /// Asks for [`PeerInfo::missing_alerts`]. It is optional because the responding node has to
-    /// wait for its history to answer.
+    /// Requests [`PeerInfo::missing_alerts`]. Opt-in, because the responder has to wait for a
+    /// history query.
     #[serde(default)]
     pub(crate) with_history: bool,
 }
 
-/// Status of the responding node.
+/// The responding member's status.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PeerInfo {
-    pub node: NodeId,
+    pub member_id: MemberId,
     pub name: String,
-    /// The ID of the disk of the node, which is created with its log.
+    /// The disk ID, generated along with the log.
     pub disk: Uuid,
-    /// The cluster that the node belongs to; `None` until the node has applied the first entry of
-    /// the cluster.
+    /// The cluster ID, or `None` until the member has applied the cluster's first entry.
     #[serde(default)]
     pub cluster: Option<Uuid>,
-    /// Release of the node.
+    /// The release that the member is running.
     #[serde(default)]
     pub version: String,
-    /// The newest format of stored and sent data that the node supports.
+    /// The newest storage and wire format that the member supports.
     #[serde(default)]
     pub format: u32,
-    /// Status of the requesting node in the cluster of the responding node.
+    /// The requester's status in the responder's cluster.
     #[serde(default)]
     pub membership_status: MembershipStatus,
-    /// Whether the log of the node contains any members.
+    /// Whether the log lists any members.
     #[serde(default)]
     pub has_members: bool,
-    /// The members in the configuration of the node, with their addresses for peers.
+    /// The configured initial members and their Raft addresses.
     #[serde(default)]
-    pub founders: BTreeMap<NodeId, String>,
-    /// Wall clock of the node.
+    pub initial_members: BTreeMap<MemberId, String>,
+    /// The member's wall clock time.
     #[serde(default)]
     pub time: UnixMillis,
-    /// When the certificate of the node expires.
+    /// When the member's certificate expires.
     #[serde(default)]
-    pub certificate_ends_at: UnixMillis,
+    pub certificate_expires_at: UnixMillis,
     /// Log index of the last applied entry.
     #[serde(default)]
     pub applied_index: Option<u64>,
     /// Log index of the last entry.
     #[serde(default)]
     pub last_log_index: Option<u64>,
-    /// The highest log index that the requesting node is known to have stored. If its log ends
-    /// earlier, its disk was reverted.
+    /// The highest log index that the requester is known to have stored. If its log is shorter, its
+    /// disk was reverted.
     #[serde(default)]
-    pub requester_had_index: Option<u64>,
-    /// Time since the last message from a leader; `None` if the process has received none.
+    pub requester_stored_index: Option<u64>,
+    /// Time since the last message from a leader, or `None` if the member hasn't received one since
+    /// it started.
     #[serde(default)]
     pub since_leader_contact: Option<Duration>,
     /// Durations of recent log writes.
     #[serde(default)]
     pub fsync: FsyncTimes,
-    /// The usage and speed of the disk in each of the last hours, oldest first.
+    /// Hourly disk usage and latency, oldest first.
     #[serde(default)]
     pub disk_trend: Vec<DiskHour>,
-    /// Agents that are connected to the node; `None` if its release does not report them.
+    /// Number of connected agents, or `None` if the member's release doesn't report it.
     #[serde(default)]
     pub agents: Option<u64>,
-    /// The most recent checksums of the state.
+    /// The most recent state checksums.
     #[serde(default)]
     pub checksums: Vec<StateChecksum>,
-    /// Why the node is quarantined, if it is.
+    /// The reason for the quarantine, if the member is quarantined.
     #[serde(default)]
     pub quarantine: Option<String>,
     /// Status of scheduled backups, if they are configured.
@@ -90,19 +90,19 @@ pub struct PeerInfo {
     pub backups: Option<BackupRecord>,
     #[serde(default)]
     pub components: Vec<Component>,
-    /// The numbers of the accepted alerts that the history of the node lacks. It is `None` if they
-    /// were not requested, or if the release of the node does not report them.
+    /// The accepted alerts that are missing from the member's history, by number. `None` if they
+    /// weren't requested or the member's release doesn't report them.
     #[serde(default)]
     pub missing_alerts: Option<Vec<Range<u64>>>,
-    /// Set if the node exports the counters of alerts.
+    /// Set if the member exports the alert counters.
     #[serde(default)]
     pub exporter: Option<ExporterClaim>,
 }
 
-/// The claim of a node to export the counters of alerts for the whole cluster.
+/// A member's claim to export the cluster-wide alert counters.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ExporterClaim {
-    /// The address at which the node was last scraped.
+    /// The address at which the member was last scraped.
     pub target: String,
     pub since: UnixMillis,
     pub renewed_at: UnixMillis,
@@ -115,24 +115,24 @@ pub struct FsyncTimes {
     pub writes: u64,
     /// Median duration.
     pub p50_us: u64,
-    /// 99th percentile of the duration.
+    /// 99th percentile duration.
     pub p99_us: u64,
 }
 
-/// The usage and speed of a disk in one hour.
+/// Disk usage and latency over one hour.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DiskHour {
-    /// Mean duration of a log write in microseconds; 0 without writes.
+    /// Mean log write latency in microseconds, or 0 if there were no writes.
     pub write_us: u64,
-    /// Used part of the disk in percent, at the end of the hour.
+    /// Disk usage at the end of the hour.
     pub used_percent: u64,
 }
 
-/// Status of the scheduled backups of a node, as reported in [`PeerInfo`].
+/// The status of a member's scheduled backups, as reported in [`PeerInfo`].
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BackupRecord {
-    /// Interval between two backups, in milliseconds.
-    pub every_ms: u64,
+    /// The backup interval in milliseconds.
+    pub interval_ms: u64,
     /// When the newest backup in the backup directory was created.
     pub succeeded_at: Option<UnixMillis>,
     /// The last attempt, if it failed.
@@ -147,7 +147,7 @@ pub struct BackupFailure {
     pub reason: String,
 }
 
-/// Checksum of the whole state after one log entry.
+/// A checksum of the entire state after applying a log entry.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StateChecksum {
     /// Log index of the entry.
@@ -156,41 +156,43 @@ pub struct StateChecksum {
     pub sha256: String,
 }
 
-/// Status of a node, as seen by another node.
+/// A member's status as seen by a peer.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum MembershipStatus {
-    /// A member with the same disk.
+    /// A current member whose disk ID matches.
     Member,
     /// Neither a member nor a former member.
     #[default]
-    Stranger,
-    /// The member with this ID has another disk.
-    OtherDisk,
+    Unknown,
+    /// A member with this ID exists, but its disk ID differs.
+    DiskMismatch,
     /// A former member that was removed.
-    Departed,
+    Removed,
     /// A member of the old cluster from which this cluster was restored or recovered.
     Superseded,
-    /// A node of another cluster.
-    Foreign,
+    /// A member of another cluster.
+    OtherCluster,
 }
 
 impl MembershipStatus {
-    /// Returns why a node with this status must stop, as a message for the operator.
-    pub(crate) fn objection(self, node: NodeId) -> Option<String> {
+    /// If a member with this status must stop, returns a message for the operator.
+    pub(crate) fn stop_reason(self, member_id: MemberId) -> Option<String> {
         match self {
-            Self::Member | Self::Stranger | Self::Foreign => None,
-            Self::OtherDisk => Some(format!(
-                "node {node} lost its disk and with it its vote, so it cannot return under its ID; add a new node with \
-                 `tiercelctl cluster add`, then run `tiercelctl cluster replace {node} --with NEW`"
+            Self::Member | Self::Unknown | Self::OtherCluster => None,
+            Self::DiskMismatch => Some(format!(
+                "member {member_id} lost its disk, including its stored vote, so it cannot rejoin with \
+                 the same ID; add a new member with `tiercelctl cluster add`, then run `tiercelctl \
+                 cluster replace {member_id} --with NEW`"
             )),
-            Self::Departed => Some(format!(
-                "node {node} was removed from the cluster; to add the machine again, delete its data directory and run \
-                 `tiercelctl cluster add`"
+            Self::Removed => Some(format!(
+                "member {member_id} was removed from the cluster; to add the machine again, delete its \
+                 data directory and run `tiercelctl cluster add`"
             )),
             Self::Superseded => Some(format!(
-                "the cluster was restored or recovered without node {node}, whose data is obsolete; delete its data \
-                 directory and add the node with `tiercelctl cluster add`"
+                "the cluster was restored or recovered without member {member_id}, so that member's \
+                 data is obsolete; delete its data directory and add it again with `tiercelctl \
+                 cluster add`"
             )),
         }
     }
@@ -218,7 +220,7 @@ impl PeerInfo {
 
 fn encode(message: &impl Serialize) -> Bytes {
     serde_json::to_vec(message)
-        .expect("plain values have a JSON form")
+        .expect("peer info serializes to JSON")
         .into()
 }
 

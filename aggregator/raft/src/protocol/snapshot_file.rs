@@ -1,4 +1,4 @@
-//! Snapshot file that is sent to, or received from, another member.
+//! A handle to a snapshot file that is transferred between members.
 
 use std::fs::{self, File};
 use std::io::{self, Write as _};
@@ -16,8 +16,8 @@ pub struct SnapshotFile(Arc<OpenFile>);
 struct OpenFile {
     file: File,
     path: PathBuf,
-    /// The file was received from a peer. It is removed with its last reference, whether it was
-    /// installed or not.
+    /// Set for files received from a peer, which are deleted on drop whether or not they were
+    /// installed.
     is_temporary: bool,
 }
 
@@ -33,13 +33,12 @@ impl Drop for OpenFile {
 
 impl SnapshotFile {
     /// Returns the size in bytes.
-    #[expect(clippy::len_without_is_empty, reason = "no snapshot is empty")]
+    #[expect(clippy::len_without_is_empty, reason = "a snapshot is never empty")]
     pub fn len(&self) -> io::Result<u64> {
         Ok(self.0.file.metadata()?.len())
     }
 
-    /// Reads up to `bytes_max` bytes from this offset. The result is shorter only at the end of the
-    /// file.
+    /// Reads up to `bytes_max` bytes at `offset`. Returns fewer only at the end of the file.
     pub fn read_at(&self, offset: u64, bytes_max: usize) -> io::Result<Vec<u8>> {
         let mut buffer = vec![0; bytes_max];
         let mut filled = 0;
@@ -66,7 +65,7 @@ impl SnapshotFile {
         Ok(Self::new(File::open(path)?, path, false))
     }
 
-    /// Creates the file for a snapshot that a peer sends.
+    /// Creates a temporary file for an incoming snapshot.
     pub(crate) fn receive(path: &Path) -> io::Result<Self> {
         let file = File::options()
             .create_new(true)

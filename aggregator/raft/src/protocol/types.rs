@@ -1,4 +1,4 @@
-//! Type configuration of openraft, and short names for its types.
+//! The openraft type configuration and type aliases.
 
 use std::fmt;
 
@@ -9,7 +9,7 @@ use tiercel_state::codec::Encoded;
 use uuid::Uuid;
 
 openraft::declare_raft_types!(
-    /// Replicates [commands](tiercel_state::Command), encoded in the format of the cluster.
+    /// Replicates [commands](tiercel_state::Command), encoded in the cluster's format.
     pub TypeConfig:
         D = Encoded,
         R = Reply,
@@ -18,26 +18,26 @@ openraft::declare_raft_types!(
         SnapshotData = SnapshotFile,
 );
 
-/// ID of a node. It is assigned once and never reused.
-pub type NodeId = u64;
+/// A member ID. IDs are never reused.
+pub type MemberId = u64;
 
-/// Addresses and identity of a member.
+/// A member's addresses and identity.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Member {
     /// `host:port` for peers.
     pub raft: String,
     /// `host:port` for agents.
     pub ingest: String,
-    /// Name in the certificate of the member. It is empty in a configuration, because only the node
-    /// itself reports it.
+    /// The name in the member's certificate. Empty when read from the configuration, because only
+    /// the member itself reports it.
     pub name: String,
-    /// Identifies the disk; created with the log. A node that lost its disk also lost its votes,
-    /// and its peers detect this by the changed value. Nil in a configuration.
+    /// The disk ID, generated along with the log. A changed ID shows peers that the member lost its
+    /// disk, and therefore its votes. Nil when read from the configuration.
     pub disk: Uuid,
 }
 
 impl Member {
-    /// Creates a member with these addresses, without name and disk.
+    /// Creates a member with the given addresses and no name or disk ID.
     pub fn at(raft: impl Into<String>, ingest: impl Into<String>) -> Self {
         Self {
             raft: raft.into(),
@@ -54,7 +54,7 @@ pub struct InvalidAddress {
     address: String,
 }
 
-/// Returns an error unless the text is `host:port`.
+/// Checks that an address has the form `host:port`.
 pub fn check_address(text: &str) -> Result<(), InvalidAddress> {
     let is_address = text.rsplit_once(':').is_some_and(|(host, port)| {
         !host.is_empty() && !host.contains(char::is_whitespace) && port.parse::<u16>().is_ok()
@@ -78,23 +78,23 @@ impl fmt::Display for Member {
     }
 }
 
-/// An entry of the log.
+/// A log entry.
 pub type Entry = openraft::Entry<TypeConfig>;
 /// Term and index of an entry.
-pub type LogId = openraft::LogId<NodeId>;
-/// The vote of a node in a term.
-pub type Vote = openraft::Vote<NodeId>;
+pub type LogId = openraft::LogId<MemberId>;
+/// A member's vote in a term.
+pub type Vote = openraft::Vote<MemberId>;
 /// The members as of a log entry.
-pub type Membership = openraft::StoredMembership<NodeId, Member>;
-/// The last log entry and the members that a snapshot includes.
-pub type SnapshotMeta = openraft::SnapshotMeta<NodeId, Member>;
+pub type Membership = openraft::StoredMembership<MemberId, Member>;
+/// A snapshot's last log ID and membership.
+pub type SnapshotMeta = openraft::SnapshotMeta<MemberId, Member>;
 /// A snapshot and its file.
 pub type Snapshot = openraft::Snapshot<TypeConfig>;
-/// A failed operation of the log or the state machine.
-pub type StorageError = openraft::StorageError<NodeId>;
-/// A failed call of openraft.
-pub type RaftError<E = openraft::error::Infallible> = openraft::error::RaftError<NodeId, E>;
-/// A running openraft node.
+/// A log or state machine error.
+pub type StorageError = openraft::StorageError<MemberId>;
+/// An error from an openraft call.
+pub type RaftError<E = openraft::error::Infallible> = openraft::error::RaftError<MemberId, E>;
+/// A running openraft instance.
 pub type Raft = openraft::Raft<TypeConfig>;
-/// Metrics of a running openraft node.
-pub(crate) type RaftMetrics = openraft::RaftMetrics<NodeId, Member>;
+/// Metrics from a running openraft instance.
+pub(crate) type RaftMetrics = openraft::RaftMetrics<MemberId, Member>;

@@ -1,4 +1,4 @@
-//! Encoding and size limits of messages between members.
+//! Encoding and size limits for messages between members.
 
 use crate::protocol::types::{SnapshotMeta, Vote};
 use bytes::Bytes;
@@ -11,22 +11,21 @@ use tiercel_state::{Command, MembershipChange};
 /// Maximum size of a message between peers. A log entry is never split.
 pub(crate) const MESSAGE_BYTES_MAX: usize = 8 << 20;
 
-/// Maximum size of a command. A larger command could exceed the message limit and block replication
-/// permanently, so it must not enter the log; half of a message leaves room for the fields around
-/// it.
+/// Maximum size of a command. A command that exceeded the message limit would block replication
+/// forever, so it must never enter the log. Half the limit leaves room for the envelope.
 const COMMAND_BYTES_MAX: usize = MESSAGE_BYTES_MAX / 2;
 
 /// Size of a snapshot chunk.
 pub(crate) const SNAPSHOT_CHUNK_BYTES: usize = 1 << 20;
 
-/// Header that precedes the data of a snapshot.
+/// The header that precedes the snapshot data.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct SnapshotHeader {
     pub(crate) vote: Vote,
     pub(crate) meta: SnapshotMeta,
 }
 
-/// Encodes a command for the log of a cluster that uses this format.
+/// Encodes a command for the log in the given cluster format.
 pub(crate) fn encode_command(format: u32, command: &Command) -> Result<Encoded, WireError> {
     // The entry that raises the format is the first one in the new format, so that a downgraded
     // member cannot apply it.
@@ -41,11 +40,11 @@ pub(crate) fn encode_command(format: u32, command: &Command) -> Result<Encoded, 
     };
     let encoded = Encoded::new(format, command).map_err(invalid)?;
     if encoded.raw_length() > COMMAND_BYTES_MAX {
-        let text = format!(
-            "command has {} bytes, members accept {COMMAND_BYTES_MAX}",
+        let message = format!(
+            "command is {} bytes, which exceeds the limit of {COMMAND_BYTES_MAX}",
             encoded.raw_length()
         );
-        return Err(WireError::new(ErrorCode::InvalidRequest, text));
+        return Err(WireError::new(ErrorCode::InvalidRequest, message));
     }
     Ok(encoded)
 }
@@ -81,7 +80,7 @@ mod tests {
     use tiercel_state::{AttemptResult, Completion, NotificationId, Owner, UnixMillis};
 
     #[test]
-    fn command_that_no_peer_could_receive_is_not_replicable() {
+    fn rejects_oversized_command() {
         let command = |error_bytes: usize| {
             let error = "x".repeat(error_bytes).into();
             let result = AttemptResult::Retry {
@@ -99,14 +98,14 @@ mod tests {
                 at: UnixMillis(1),
                 owner: Owner {
                     term: 1,
-                    node: 1,
+                    member_id: 1,
                     run: 1,
                 },
                 completions,
             }
         };
 
-        // The error text sets the size of the command. Its other fields need at most 64 bytes.
+        // The error message dominates the command's size. The other fields take at most 64 bytes.
         assert!(encode_command(FORMAT, &command(COMMAND_BYTES_MAX - 64)).is_ok());
         assert!(encode_command(FORMAT, &command(COMMAND_BYTES_MAX)).is_err());
     }

@@ -1,4 +1,4 @@
-//! Backups. A backup file is a manifest, which is one line of JSON, followed by a snapshot.
+//! Backup files, which consist of a one-line JSON manifest followed by a snapshot.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -24,8 +24,7 @@ pub struct Manifest {
     pub cluster: Option<Uuid>,
     /// Term and index of the last log entry in the backup.
     pub last_log: Option<(u64, u64)>,
-    /// When the backup was created.
-    pub made_at: UnixMillis,
+    pub created_at: UnixMillis,
     /// Release that created the backup.
     pub version: String,
     /// Size of the snapshot in bytes.
@@ -37,9 +36,9 @@ pub struct Manifest {
 /// Why a backup cannot be restored.
 #[derive(Debug, thiserror::Error)]
 pub enum BackupError {
-    /// The file is not a backup, or is incomplete or damaged.
+    /// The file is truncated, corrupt or not a backup.
     #[error("{0}")]
-    Damaged(&'static str),
+    Corrupt(&'static str),
     /// The snapshot in the backup cannot be decoded.
     #[error(transparent)]
     Snapshot(#[from] SnapshotError),
@@ -53,20 +52,21 @@ pub enum BackupError {
 }
 
 impl Cluster {
-    /// Creates a backup of everything that this node has applied. To include all committed entries,
-    /// call [`catch_up`](Self::catch_up) first.
+    /// Backs up everything that this member has applied. To include all committed entries, call
+    /// [`catch_up`](Self::catch_up) first.
     pub async fn backup(&self) -> Result<Vec<u8>, OperationError> {
-        let state = self.inner.peers.local_node.state.clone();
-        let made = tokio::task::spawn_blocking(move || write(&state.contents())).await;
+        let state = self.inner.peers.local_member.state.clone();
+        let result = tokio::task::spawn_blocking(move || write(&state.contents())).await;
         let failed = |reason: String| OperationError::Unavailable {
             reason: format!("failed to create backup: {reason}"),
         };
-        made.map_err(|error| failed(error.to_string()))?
+        result
+            .map_err(|error| failed(error.to_string()))?
             .map_err(|error| failed(error.to_string()))
     }
 }
 
-/// Reads and checks a whole backup in the same way as a restore.
+/// Reads and validates a backup the same way a restore does.
 pub fn verify_backup(path: &Path) -> Result<Manifest, BackupError> {
     let file = std::fs::read(path).map_err(|source| BackupError::Io {
         path: path.to_owned(),
@@ -84,41 +84,41 @@ fn write(contents: &Contents) -> Result<Vec<u8>, SnapshotError> {
             .meta
             .last_log_id
             .map(|id| (id.leader_id.term, id.index)),
-        made_at: wall_clock(),
+        created_at: wall_clock(),
         version: env!("CARGO_PKG_VERSION").to_owned(),
         bytes: snapshot.len() as u64,
         sha256: sha256(&snapshot),
     };
 
-    let mut file = serde_json::to_vec(&manifest).expect("plain values have a JSON form");
+    let mut file = serde_json::to_vec(&manifest).expect("manifest serializes to JSON");
     file.push(b'\n');
     file.extend(snapshot);
     Ok(file)
 }
 
-/// Checks the manifest and the SHA-256 of a backup, and decodes its snapshot.
+/// Validates a backup's manifest and SHA-256, then decodes its snapshot.
 pub(crate) fn read(path: &Path, file: &[u8]) -> Result<(Manifest, Contents), BackupError> {
     let end = file
         .iter()
         .position(|byte| *byte == b'\n')
-        .ok_or(BackupError::Damaged("not a backup file"))?;
+        .ok_or(BackupError::Corrupt("not a backup file"))?;
     let line = &file[..end];
     let snapshot = &file[end + 1..];
 
     let manifest: Manifest =
-        serde_json::from_slice(line).map_err(|_| BackupError::Damaged("not a backup file"))?;
+        serde_json::from_slice(line).map_err(|_| BackupError::Corrupt("not a backup file"))?;
     if manifest.kind != KIND {
-        return Err(BackupError::Damaged("not a backup file"));
+        return Err(BackupError::Corrupt("not a backup file"));
     }
 
     if manifest.bytes != snapshot.len() as u64 {
-        return Err(BackupError::Damaged(
-            "incomplete: the length differs from the manifest",
+        return Err(BackupError::Corrupt(
+            "incomplete: length does not match the manifest",
         ));
     }
     if manifest.sha256 != sha256(snapshot) {
-        return Err(BackupError::Damaged(
-            "damaged: the SHA-256 differs from the manifest",
+        return Err(BackupError::Corrupt(
+            "corrupt: SHA-256 does not match the manifest",
         ));
     }
 
@@ -135,7 +135,7 @@ mod tests {
     use tiercel_state::State;
 
     #[test]
-    fn backup_is_read_back_whole_or_not_at_all() {
+    fn backup_round_trips_and_detects_corruption() {
         let contents = Contents {
             meta: crate::protocol::types::SnapshotMeta::default(),
             state: State::default(),
@@ -147,11 +147,11 @@ mod tests {
             (manifest.kind.as_str(), manifest.cluster),
             ("tiercel-backup", None)
         );
-        let fault = |file: &[u8]| read(path, file).unwrap_err().to_string();
-        assert!(fault(&file[..file.len() - 1]).starts_with("incomplete"));
+        let read_error = |file: &[u8]| read(path, file).unwrap_err().to_string();
+        assert!(read_error(&file[..file.len() - 1]).starts_with("incomplete"));
         let mut flipped = file.clone();
         *flipped.last_mut().unwrap() ^= 1;
-        assert!(fault(&flipped).starts_with("damaged"));
-        assert_eq!(fault(b"{}\n"), "not a backup file");
+        assert!(read_error(&flipped).starts_with("corrupt"));
+        assert_eq!(read_error(b"{}\n"), "not a backup file");
     }
 }

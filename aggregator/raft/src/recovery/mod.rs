@@ -1,7 +1,8 @@
-//! Creates a new cluster of one node, from a backup or from the data of a surviving node.
+//! Creates a new single-member cluster from a backup or from a surviving member's data.
 //!
-//! Members of the old cluster stop when they contact the new one. Until then a quorum of them could
-//! continue as a second cluster, so the operator must confirm that the other voters are lost.
+//! Members of the old cluster stop when they contact the new one. Until then, a quorum of them
+//! could keep running as a second cluster, so the operator must confirm that the other voters are
+//! lost.
 
 pub(crate) mod backup;
 
@@ -19,30 +20,30 @@ use uuid::Uuid;
 use self::backup::BackupError;
 use crate::clock::wall_clock;
 use crate::data_directory;
-use crate::log::{LOG_FILE, LogError, LogStore, renew_log};
+use crate::log::{LOG_FILE, LogError, LogStore, reset_log};
 use crate::protocol::peer_info::MembershipStatus;
-use crate::protocol::types::{Member, Membership, NodeId, StorageError, Vote};
+use crate::protocol::types::{Member, MemberId, Membership, StorageError, Vote};
 use crate::quorum::majority;
-use crate::state_machine::snapshot::{Contents, SNAPSHOTS, SnapshotError, SnapshotFolder};
+use crate::state_machine::snapshot::{Contents, SNAPSHOTS, SnapshotDir, SnapshotError};
 use crate::state_machine::{SharedState, StateMachine};
-use crate::transport::local_node::LocalNode;
+use crate::transport::local_member::LocalMember;
 use crate::transport::peers::Peers;
 use crate::transport::probe::{PeerStatus, probe_peers};
 
-/// Number of log entries that are read and applied at a time.
-const ENTRIES_AT_A_TIME: u64 = 64;
+/// Number of log entries to read and apply at a time.
+const APPLY_BATCH_SIZE: u64 = 64;
 
-/// The only member of the new cluster, and the author of the change.
+/// Options for creating a single-member cluster.
 #[derive(Debug, Clone)]
 pub struct RestoreOptions {
     pub data: PathBuf,
-    pub node: NodeId,
-    /// Name and addresses of the node.
+    pub member_id: MemberId,
+    /// The member's name and addresses.
     pub member: Member,
     /// The operator, for the audit log.
     pub author: Author,
-    /// Whether the new cluster begins at the time of this machine, even if the time of the old one
-    /// was later.
+    /// Whether to start the new cluster at this machine's time, even if the old cluster's time was
+    /// later.
     pub sets_clock_back: bool,
 }
 
@@ -54,21 +55,21 @@ pub struct RestoreSummary {
     pub last_log_index: Option<u64>,
     /// Number of pending notifications.
     pub pending: usize,
-    /// The position after the last alert. Its time is taken from the clock of the log, which can be
-    /// ahead of the clock of the machine.
+    /// The position after the last alert. Its timestamp is in cluster time, which can be ahead of
+    /// the local clock.
     pub latest: ArchiveCursor,
 }
 
-/// Why no new cluster was created.
+/// An error restoring or recovering a cluster.
 #[derive(Debug, thiserror::Error)]
 pub enum RestoreError {
     /// The data directory already contains a log or a snapshot.
-    #[error("{} contains the data of a node: restore into an empty directory", path.display())]
+    #[error("{} already contains member data: restore into an empty directory", path.display())]
     NotEmpty {
         /// The data directory.
         path: PathBuf,
     },
-    /// The data directory contains neither a log nor, if the log is lost, a snapshot.
+    /// The data directory has no log, and no snapshot to fall back on.
     #[error(
         "{} contains nothing to recover; run the command on a member that still has its data, or restore a backup",
         path.display()
@@ -99,10 +100,10 @@ pub enum RestoreError {
     /// The log cannot be read or written.
     #[error(transparent)]
     Log(#[from] LogError),
-    /// The node is quarantined, because its state differs from that of the quorum.
+    /// The member is quarantined because its state diverged from the quorum's.
     #[error(
-        "{} is quarantined: {reason}. Recover another node or restore a backup; if no other data is left, delete the file \
-         `snapshots/quarantine` first",
+        "{} is quarantined: {reason}; recover another member or restore a backup; if this is the \
+         only data left, delete `snapshots/quarantine` first",
         path.display()
     )]
     Quarantined {
@@ -110,39 +111,40 @@ pub enum RestoreError {
         path: PathBuf,
         reason: String,
     },
-    /// The old cluster has a quorum with this node.
+    /// The old cluster still has a quorum, counting this member.
     #[error(
-        "the cluster still has a quorum with this node and {}: start this node with `run`",
-        names(others)
+        "the cluster still has a quorum with this member and {}: start this member with `run`",
+        describe_members(others)
     )]
-    Alive {
-        /// The other voters that respond.
-        others: BTreeMap<NodeId, Member>,
+    HasQuorum {
+        /// The other voters that responded.
+        others: BTreeMap<MemberId, Member>,
     },
-    /// Other voters are not confirmed as lost.
+    /// The operator hasn't confirmed that the other voters are lost.
     #[error(
-        "the cluster has other voters: {}. If they run and are only unreachable from here, they continue as a second \
-         cluster. Make sure that none of them runs or will be started with its data, then confirm with --lost-members {}",
-        names(others),
+        "the cluster has other voters: {}; if they are running but unreachable from here, they \
+         will keep operating as a second cluster; make sure they are stopped and never restarted \
+         with their current data, then confirm with --lost-members {}",
+        describe_members(others),
         others.keys().map(ToString::to_string).collect::<Vec<_>>().join(",")
     )]
     Unconfirmed {
         /// The voters that are not confirmed as lost.
-        others: BTreeMap<NodeId, Member>,
+        others: BTreeMap<MemberId, Member>,
     },
     /// The alerts in the log cannot be written to the history.
-    #[error("failed to write the history, see the error above; nothing has changed")]
+    #[error("failed to write the history (see the error above); nothing was changed")]
     History,
     /// The log cannot be applied.
-    #[error("failed to apply the log of this node")]
+    #[error("failed to apply this member's log")]
     Apply(#[from] StorageError),
 }
 
-/// Creates a new cluster of one node from a backup. Notifications that were pending in the backup
-/// become dead letters, because most of them have been delivered since.
+/// Creates a new single-member cluster from a backup. Notifications that were pending in the backup
+/// are dead-lettered, because most will have been delivered since.
 #[expect(
     clippy::result_large_err,
-    reason = "it is made once, and the process ends with it"
+    reason = "returned at most once, just before the process exits"
 )]
 pub fn restore(options: &RestoreOptions, file: &Path) -> Result<RestoreSummary, RestoreError> {
     if data_directory::is_used(&options.data) {
@@ -161,31 +163,30 @@ pub fn restore(options: &RestoreOptions, file: &Path) -> Result<RestoreSummary, 
         source,
     })?;
 
-    let pending = contents.state.dead_letter_pending();
-    let snapshots = SnapshotFolder::open(&options.data.join(SNAPSHOTS))?;
+    let pending = contents.state.move_pending_to_dead_letters();
+    let snapshots = SnapshotDir::open(&options.data.join(SNAPSHOTS))?;
     let summary = create_cluster(options, &snapshots, contents, "restore")?;
     Ok(RestoreSummary { pending, ..summary })
 }
 
-fn names(members: &BTreeMap<NodeId, Member>) -> String {
-    let names = members
-        .iter()
-        .map(|(node, member)| format!("node {node} ({} at {})", member.name, member.raft));
+fn describe_members(members: &BTreeMap<MemberId, Member>) -> String {
+    let names = members.iter().map(|(member_id, member)| {
+        format!("member {member_id} ({} at {})", member.name, member.raft)
+    });
     names.collect::<Vec<_>>().join(", ")
 }
 
-/// What an operator has confirmed as lost before a recovery.
+/// Losses that the operator has confirmed before a recovery.
 #[derive(Debug, Clone, Default)]
 pub struct Losses {
-    /// All other voters. Entries that only they had are lost.
-    pub members: BTreeSet<NodeId>,
-    /// The log of this node, which is missing or damaged. Only the latest snapshot is used.
+    /// Must include every other voter. Entries stored only on those voters are lost.
+    pub members: BTreeSet<MemberId>,
+    /// Whether this member's log is missing or corrupt. If so, only the latest snapshot is used.
     pub log: bool,
 }
 
-/// Creates a new cluster of one node from its snapshot and its whole log, including entries that
-/// may not have been committed. `losses` is what the operator has confirmed as lost: other members,
-/// and possibly the log of this node.
+/// Creates a new single-member cluster from this member's snapshot and entire log, including
+/// entries that may not have been committed.
 pub async fn recover(
     options: &RestoreOptions,
     losses: &Losses,
@@ -202,7 +203,7 @@ pub async fn recover(
         data_directory::check_log_exists(&options.data)?;
     }
 
-    let snapshots = SnapshotFolder::open(&options.data.join(SNAPSHOTS))?;
+    let snapshots = SnapshotDir::open(&options.data.join(SNAPSHOTS))?;
     let mut machine = StateMachine::open(snapshots.clone(), sink.clone())?;
     if let Some(reason) = machine.shared().divergence.quarantine_reason() {
         return Err(RestoreError::Quarantined {
@@ -219,35 +220,34 @@ pub async fn recover(
         }
         let members = membership.membership();
 
-        // The node ID was stored in the lost log, so the node is looked up by its name.
-        let local_node = find_in_snapshot(options, members, machine.shared());
+        let local_member = find_in_snapshot(options, members, machine.shared());
         let options = RestoreOptions {
-            node: local_node.node,
+            member_id: local_member.member_id,
             ..options.clone()
         };
-        let peers = Peers::new(local_node, ClientTls::new(credentials));
+        let peers = Peers::new(local_member, ClientTls::new(credentials));
         check_other_voters_are_lost(&peers, members, &losses.members).await?;
         return create_cluster(&options, &snapshots, machine.shared().contents(), "recover");
     }
 
-    // With a log, its entries are applied on top of the snapshot first.
-    let mut log = LogStore::open(&options.data.join(LOG_FILE), options.node)?;
+    // Otherwise, replay the log on top of the snapshot first.
+    let mut log = LogStore::open(&options.data.join(LOG_FILE), options.member_id)?;
     data_directory::check_no_gap(&log, applied, &snapshots)?;
-    let local_node = LocalNode {
-        node: options.node,
+    let local_member = LocalMember {
+        member_id: options.member_id,
         disk: log.disk(),
         state: machine.shared(),
     };
-    let peers = Peers::new(local_node, ClientTls::new(credentials));
+    let peers = Peers::new(local_member, ClientTls::new(credentials));
     let members = StorageHelper::new(&mut log, &mut machine)
         .get_membership()
         .await?;
     let members = members.effective().membership();
     check_other_voters_are_lost(&peers, members, &losses.members).await?;
 
-    apply_whole_log(&mut log, &mut machine).await?;
+    replay_log(&mut log, &mut machine).await?;
 
-    // The sink is the history. It must have the alerts on disk before the log is replaced.
+    // The history must have the alerts on disk before the log is replaced.
     if !sink.flush() {
         return Err(RestoreError::History);
     }
@@ -262,39 +262,35 @@ pub async fn recover(
     create_cluster(options, &snapshots, contents, "recover")
 }
 
-/// Identifies a node whose log is lost. The log contained the node ID, so the node is looked up by
-/// its name among the members in the snapshot.
+/// Finds this member in the snapshot by name, since its ID was stored in the lost log.
 fn find_in_snapshot(
     options: &RestoreOptions,
-    members: &openraft::Membership<NodeId, Member>,
+    members: &openraft::Membership<MemberId, Member>,
     state: SharedState,
-) -> LocalNode {
-    let own = members
+) -> LocalMember {
+    let own_entry = members
         .nodes()
         .find(|(_, member)| member.name == options.member.name);
-    if let Some((node, member)) = own {
-        return LocalNode {
-            node: *node,
+    if let Some((member_id, member)) = own_entry {
+        return LocalMember {
+            member_id: *member_id,
             disk: member.disk,
             state,
         };
     }
 
-    // An unlisted node gets an unused ID. If it took the ID of another member,
-    // `check_other_voters_are_lost` would skip that member.
-    let unused = members.nodes().map(|(node, _)| node + 1).max();
-    LocalNode {
-        node: unused.unwrap_or(options.node),
+    // If the member isn't listed, pick an unused ID. Reusing another member's ID would make
+    // `check_other_voters_are_lost` skip that member.
+    let unused_id = members.nodes().map(|(member_id, _)| member_id + 1).max();
+    LocalMember {
+        member_id: unused_id.unwrap_or(options.member_id),
         disk: Uuid::nil(),
         state,
     }
 }
 
-/// Applies all entries that are not applied yet, whether they were committed or not.
-async fn apply_whole_log(
-    log: &mut LogStore,
-    machine: &mut StateMachine,
-) -> Result<(), StorageError> {
+/// Applies all remaining entries, whether or not they were committed.
+async fn replay_log(log: &mut LogStore, machine: &mut StateMachine) -> Result<(), StorageError> {
     let last = log.get_log_state().await?.last_log_id;
     let end = last.map_or(0, |last| last.index + 1);
     let (applied, _) = machine.applied_state().await?;
@@ -302,7 +298,7 @@ async fn apply_whole_log(
 
     while next < end {
         let entries = log
-            .try_get_log_entries(next..end.min(next + ENTRIES_AT_A_TIME))
+            .try_get_log_entries(next..end.min(next + APPLY_BATCH_SIZE))
             .await?;
         next = entries.last().map_or(end, |last| last.log_id.index + 1);
         machine.apply(entries).await?;
@@ -313,24 +309,24 @@ async fn apply_whole_log(
 /// Returns an error if the old cluster has a quorum, or if a voter is not confirmed as lost.
 async fn check_other_voters_are_lost(
     peers: &Peers,
-    membership: &openraft::Membership<NodeId, Member>,
-    confirmed_lost: &BTreeSet<NodeId>,
+    membership: &openraft::Membership<MemberId, Member>,
+    confirmed_lost: &BTreeSet<MemberId>,
 ) -> Result<(), RestoreError> {
-    let LocalNode { node, .. } = peers.local_node;
-    let voters: BTreeSet<NodeId> = membership.voter_ids().collect();
-    let mut others: BTreeMap<NodeId, Member> = membership
+    let LocalMember { member_id, .. } = peers.local_member;
+    let voters: BTreeSet<MemberId> = membership.voter_ids().collect();
+    let mut others: BTreeMap<MemberId, Member> = membership
         .nodes()
         .map(|(id, member)| (*id, member.clone()))
         .collect();
-    others.retain(|id, _| *id != node && voters.contains(id));
+    others.retain(|id, _| *id != member_id && voters.contains(id));
 
     let statuses = probe_peers(peers, others.clone()).await;
-    let is_alive = |id: &NodeId| statuses.get(id).is_some_and(is_in_same_cluster);
+    let is_alive = |id: &MemberId| statuses.get(id).is_some_and(is_in_same_cluster);
     let alive = others.keys().filter(|id| is_alive(id)).count();
-    // If this node and the responding voters form a quorum, the old cluster still works.
+    // If this member and the responding voters form a quorum, the old cluster still works.
     if alive > 0 && alive + 1 >= majority(voters.len()) {
         others.retain(|id, _| is_alive(id));
-        return Err(RestoreError::Alive { others });
+        return Err(RestoreError::HasQuorum { others });
     }
 
     others.retain(|id, _| !confirmed_lost.contains(id));
@@ -341,30 +337,30 @@ async fn check_other_voters_are_lost(
     }
 }
 
-/// Whether a peer is running, is not quarantined, and reports this node as a member of its cluster.
+/// Whether a peer is running, isn't quarantined, and recognizes this member as part of its cluster.
 fn is_in_same_cluster(status: &PeerStatus) -> bool {
-    status.takes_part()
+    status.is_available()
         && status
             .response
             .as_ref()
             .is_ok_and(|response| response.membership_status == MembershipStatus::Member)
 }
 
-/// Writes `contents` as the first snapshot of a new cluster of one node, and replaces the log with
-/// an empty one. `action` is the name of the command, for the audit log.
+/// Writes `contents` as the first snapshot of a new single-member cluster and resets the log.
+/// `action` is the command name for the audit log.
 #[expect(
     clippy::result_large_err,
-    reason = "it is made once, and the process ends with it"
+    reason = "returned at most once, just before the process exits"
 )]
 fn create_cluster(
     options: &RestoreOptions,
-    snapshots: &SnapshotFolder,
+    snapshots: &SnapshotDir,
     mut contents: Contents,
     action: &'static str,
 ) -> Result<RestoreSummary, RestoreError> {
     let RestoreOptions {
         data,
-        node,
+        member_id,
         member,
         author,
         sets_clock_back,
@@ -372,7 +368,7 @@ fn create_cluster(
 
     let new_cluster = NewCluster {
         cluster: Uuid::new_v4(),
-        node: *node,
+        member_id: *member_id,
         at: wall_clock(),
         author: author.clone(),
         action,
@@ -386,15 +382,16 @@ fn create_cluster(
         disk,
         ..member.clone()
     };
-    let voters = BTreeSet::from([*node]);
-    let membership = openraft::Membership::new(vec![voters], BTreeMap::from([(*node, member)]));
+    let voters = BTreeSet::from([*member_id]);
+    let membership =
+        openraft::Membership::new(vec![voters], BTreeMap::from([(*member_id, member)]));
     contents.meta.last_membership = Membership::new(last, membership);
     snapshots.store(&contents)?;
 
-    // The new log begins in a term after the last entry of the snapshot.
-    let vote = Vote::new(last.map_or(0, |last| last.leader_id.term) + 1, *node);
-    renew_log(&data.join(LOG_FILE), *node, disk, &vote)?;
-    info!(cluster = %new_cluster.cluster, node, action, "created a new cluster");
+    // The new log starts in a later term than the snapshot's last entry.
+    let vote = Vote::new(last.map_or(0, |last| last.leader_id.term) + 1, *member_id);
+    reset_log(&data.join(LOG_FILE), *member_id, disk, &vote)?;
+    info!(cluster = %new_cluster.cluster, member = member_id, action, "created a new cluster");
     Ok(RestoreSummary {
         cluster: new_cluster.cluster,
         last_log_index: last.map(|last| last.index),

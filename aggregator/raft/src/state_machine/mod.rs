@@ -1,4 +1,4 @@
-//! The state machine: applies committed entries to the triage state in memory, and writes
+//! The Raft state machine, which applies committed entries to the in-memory triage state and writes
 //! snapshots.
 
 pub(crate) mod snapshot;
@@ -19,18 +19,18 @@ use crate::protocol::snapshot_file::SnapshotFile;
 use crate::protocol::types::{
     Entry, LogId, Membership, Snapshot, SnapshotMeta, StorageError, TypeConfig,
 };
-use crate::state_machine::snapshot::{Contents, SnapshotError, SnapshotFolder, name_of};
+use crate::state_machine::snapshot::{Contents, SnapshotDir, SnapshotError, snapshot_name};
 use crate::state_machine::state_checksum::{DivergenceMonitor, is_checksum_due};
 
 /// How often the state machine checks whether a full sink has room again.
 const SINK_POLL_INTERVAL: Duration = Duration::from_millis(5);
 
-/// Pause after a sink has failed to write its alerts.
-const FLUSH_RETRY_PAUSE: Duration = Duration::from_secs(1);
+/// Delay before retrying a failed sink flush.
+const FLUSH_RETRY_DELAY: Duration = Duration::from_secs(1);
 
 /// The applied state, shared with its readers.
 #[derive(Debug)]
-pub struct Applied {
+pub struct AppliedState {
     /// The triage state.
     pub state: State,
     pub(crate) last: Option<LogId>,
@@ -40,19 +40,19 @@ pub struct Applied {
 /// Read access to the applied state. Clones share it.
 #[derive(Debug, Clone)]
 pub struct SharedState {
-    applied: Arc<RwLock<Applied>>,
+    applied: Arc<RwLock<AppliedState>>,
     pub(crate) sink: Arc<dyn AlertSink>,
     /// Changes whenever new notifications may be pending.
     notifications_pending: Arc<watch::Sender<u64>>,
     /// The current version of the shared configuration; 0 if there is none.
     config_version: Arc<watch::Sender<u64>>,
     revocations_version: Arc<watch::Sender<u64>>,
-    /// Detects whether the state differs from that of the other members.
+    /// Detects when this member's state diverges from its peers'.
     pub(crate) divergence: DivergenceMonitor,
 }
 
 impl SharedState {
-    pub fn read(&self) -> RwLockReadGuard<'_, Applied> {
+    pub fn read(&self) -> RwLockReadGuard<'_, AppliedState> {
         self.applied.read()
     }
 
@@ -62,7 +62,7 @@ impl SharedState {
         let meta = SnapshotMeta {
             last_log_id: applied.last,
             last_membership: applied.membership.clone(),
-            snapshot_id: name_of(applied.last),
+            snapshot_id: snapshot_name(applied.last),
         };
         Contents {
             meta,
@@ -82,7 +82,7 @@ impl SharedState {
         self.revocations_version.subscribe()
     }
 
-    /// Publishes the versions of the configuration and of the revocations, if they have changed.
+    /// Publishes the configuration and revocation versions if they changed.
     fn update_versions(&self) {
         let version = self
             .read()
@@ -91,29 +91,29 @@ impl SharedState {
             .current()
             .map_or(0, |version| version.number);
         self.config_version
-            .send_if_modified(|known| std::mem::replace(known, version) != version);
+            .send_if_modified(|current| std::mem::replace(current, version) != version);
 
         let version = self.read().state.revocations().version();
         self.revocations_version
-            .send_if_modified(|known| std::mem::replace(known, version) != version);
+            .send_if_modified(|current| std::mem::replace(current, version) != version);
     }
 
-    fn write(&self) -> RwLockWriteGuard<'_, Applied> {
+    fn write(&self) -> RwLockWriteGuard<'_, AppliedState> {
         self.applied.write()
     }
 }
 
 /// The snapshot for peers that lag too far behind to catch up from the log.
-type Current = Option<(SnapshotMeta, SnapshotFile)>;
+type CurrentSnapshot = Option<(SnapshotMeta, SnapshotFile)>;
 
-/// What applying one entry has produced.
+/// The result of applying one entry.
 struct EntryOutput {
     reply: Reply,
     /// The accepted alerts, for the history.
     records: Vec<Record>,
-    /// The activity of incidents, for the history too.
+    /// Incident activity, also for the history.
     activity: Vec<Record>,
-    /// Whether the entry has made a notification pending.
+    /// Whether the entry queued a notification.
     has_pending: bool,
 }
 
@@ -128,30 +128,25 @@ impl EntryOutput {
     }
 }
 
-/// Applies committed entries. Each node has one state machine.
+/// Applies committed entries. Each member has one state machine.
 #[derive(Debug)]
 pub struct StateMachine {
     shared: SharedState,
-    snapshots: SnapshotFolder,
-    current: Arc<RwLock<Current>>,
+    snapshots: SnapshotDir,
+    current: Arc<RwLock<CurrentSnapshot>>,
     checksum_interval: Duration,
 }
 
 impl StateMachine {
     /// Restores the state from the newest snapshot, if there is one.
-    pub fn open(
-        snapshots: SnapshotFolder,
-        sink: Arc<dyn AlertSink>,
-    ) -> Result<Self, SnapshotError> {
-        // `applied` is the state with its position in the log. `current` is the snapshot to send to
-        // peers that are too far behind to catch up from the log.
+    pub fn open(snapshots: SnapshotDir, sink: Arc<dyn AlertSink>) -> Result<Self, SnapshotError> {
         let (applied, current) = match snapshots.load()? {
             Some((contents, file)) => (
-                Applied::from(&contents.meta, contents.state),
+                AppliedState::from_snapshot(&contents.meta, contents.state),
                 Some((contents.meta, file)),
             ),
             None => (
-                Applied {
+                AppliedState {
                     state: State::default(),
                     last: None,
                     membership: Membership::default(),
@@ -160,8 +155,7 @@ impl StateMachine {
             ),
         };
 
-        // The history (the sink) will not receive the alerts that the snapshot already covers.
-        applied.skip_in(&*sink);
+        applied.fast_forward_sink(&*sink);
 
         let shared = SharedState {
             applied: Arc::new(RwLock::new(applied)),
@@ -181,7 +175,7 @@ impl StateMachine {
         })
     }
 
-    /// Sets the interval between state checksums, measured by the log's clock.
+    /// Sets the interval between state checksums, in cluster time.
     pub(crate) fn with_checksums(mut self, interval: Duration) -> Self {
         self.checksum_interval = interval;
         self
@@ -194,10 +188,9 @@ impl StateMachine {
 
     #[expect(
         clippy::result_large_err,
-        reason = "the type of the error belongs to openraft, and the process ends with it"
+        reason = "openraft defines the error type, and the error is fatal"
     )]
-    /// Applies one log entry to the state. Returns its reply, its records for the history, and
-    /// whether it has made a notification pending.
+    /// Applies one log entry to the state.
     fn apply_one(&self, entry: Entry) -> Result<EntryOutput, StorageError> {
         let command = match &entry.payload {
             EntryPayload::Normal(encoded) => Some(
@@ -211,9 +204,12 @@ impl StateMachine {
         let mut applied = self.shared.write();
         applied.last = Some(entry.log_id);
         if let EntryPayload::Membership(membership) = entry.payload {
-            applied
-                .state
-                .set_members(membership.nodes().map(|(node, _)| *node).collect());
+            applied.state.set_members(
+                membership
+                    .nodes()
+                    .map(|(member_id, _)| *member_id)
+                    .collect(),
+            );
             applied.membership = Membership::new(Some(entry.log_id), membership);
         }
 
@@ -224,7 +220,7 @@ impl StateMachine {
         let before = applied.state.now();
         let result = applied.state.apply(command);
 
-        // The checksum is computed from a copy, so that the lock is not held meanwhile.
+        // Checksum a copy, to avoid holding the lock during the computation.
         let is_due = is_checksum_due(before, applied.state.now(), self.checksum_interval);
         let copy = is_due.then(|| applied.state.clone());
         drop(applied);
@@ -246,8 +242,8 @@ impl StateMachine {
     }
 }
 
-impl Applied {
-    fn from(meta: &SnapshotMeta, state: State) -> Self {
+impl AppliedState {
+    fn from_snapshot(meta: &SnapshotMeta, state: State) -> Self {
         Self {
             state,
             last: meta.last_log_id,
@@ -255,8 +251,9 @@ impl Applied {
         }
     }
 
-    /// Tells a sink that it will not receive the alerts and the activity of the applied entries.
-    fn skip_in(&self, sink: &dyn AlertSink) {
+    /// Advances `sink` past the alerts and activity that this state already covers, which the sink
+    /// will never receive.
+    fn fast_forward_sink(&self, sink: &dyn AlertSink) {
         let latest = cursor_after(&self.state, self.last);
         sink.skip_to(latest);
         sink.skip_activity_to(ArchiveCursor {
@@ -266,8 +263,7 @@ impl Applied {
     }
 }
 
-/// Returns the archive cursor that lies after all alerts up to the log entry `last`, and before all
-/// later alerts.
+/// Returns the archive cursor just past the alerts in log entry `last`.
 pub(crate) fn cursor_after(state: &State, last: Option<LogId>) -> ArchiveCursor {
     let Some(last) = last else {
         return ArchiveCursor::default();
@@ -298,7 +294,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         let mut replies = Vec::new();
         let mut has_pending = false;
         for entry in entries {
-            // The sink is the history. Applying waits for it, so that it loses no alerts.
+            // Wait for the history to catch up, so that it doesn't lose alerts.
             while self.shared.sink.is_full() {
                 tokio::time::sleep(SINK_POLL_INTERVAL).await;
             }
@@ -338,7 +334,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         let file = self
             .snapshots
             .receive()
-            .map_err(|error| StorageIOError::write_snapshot(None, described(&error)))?;
+            .map_err(|error| StorageIOError::write_snapshot(None, flatten_error(&error)))?;
         Ok(Box::new(file))
     }
 
@@ -355,14 +351,13 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
             sink.flush();
             snapshots.install(&file)
         };
-        let installed = on_disk(install).await;
-        let (contents, file) = installed.map_err(|error| {
-            StorageIOError::write_snapshot(Some(meta.signature()), described(&error))
+        let result = blocking_io(install).await;
+        let (contents, file) = result.map_err(|error| {
+            StorageIOError::write_snapshot(Some(meta.signature()), flatten_error(&error))
         })?;
 
-        // The history (the sink) will not receive the alerts that the snapshot covers.
-        let applied = Applied::from(meta, contents.state);
-        applied.skip_in(&*self.shared.sink);
+        let applied = AppliedState::from_snapshot(meta, contents.state);
+        applied.fast_forward_sink(&*self.shared.sink);
         *self.shared.write() = applied;
         replace_if_newer(&self.current, meta, &file);
 
@@ -383,31 +378,34 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
     }
 }
 
-/// Writes one snapshot of the state at the time when the builder was created, while further entries
-/// are applied.
+/// Writes a snapshot of the state as of the builder's creation, without blocking new entries from
+/// being applied.
 #[derive(Debug)]
 pub struct SnapshotBuilder {
     contents: Option<Contents>,
-    snapshots: SnapshotFolder,
-    current: Arc<RwLock<Current>>,
+    snapshots: SnapshotDir,
+    current: Arc<RwLock<CurrentSnapshot>>,
     sink: Arc<dyn AlertSink>,
 }
 
 impl RaftSnapshotBuilder<TypeConfig> for SnapshotBuilder {
     async fn build_snapshot(&mut self) -> Result<Snapshot, StorageError> {
-        let contents = self.contents.take().expect("a builder builds once");
+        let contents = self
+            .contents
+            .take()
+            .expect("build_snapshot is called only once");
         let meta = contents.meta.clone();
         let snapshots = self.snapshots.clone();
 
         // Entries in a snapshot are never applied again, so their alerts must be on disk first.
         let flush = |sink: Arc<dyn AlertSink>| blocking(move || sink.flush());
         while !flush(self.sink.clone()).await.unwrap_or(false) {
-            tokio::time::sleep(FLUSH_RETRY_PAUSE).await;
+            tokio::time::sleep(FLUSH_RETRY_DELAY).await;
         }
 
-        let stored = on_disk(move || snapshots.store(&contents));
-        let file = stored.await.map_err(|error| {
-            StorageIOError::write_snapshot(Some(meta.signature()), described(&error))
+        let write = blocking_io(move || snapshots.store(&contents));
+        let file = write.await.map_err(|error| {
+            StorageIOError::write_snapshot(Some(meta.signature()), flatten_error(&error))
         })?;
         replace_if_newer(&self.current, &meta, &file);
         Ok(Snapshot {
@@ -417,22 +415,22 @@ impl RaftSnapshotBuilder<TypeConfig> for SnapshotBuilder {
     }
 }
 
-/// Returns the error with its causes as one text, which becomes the reason why the node stops.
-fn described(error: &SnapshotError) -> AnyError {
+/// Flattens the error chain into one message, which is reported as the shutdown reason.
+fn flatten_error(error: &SnapshotError) -> AnyError {
     AnyError::error(Chain(error))
 }
 
-fn replace_if_newer(current: &RwLock<Current>, meta: &SnapshotMeta, file: &SnapshotFile) {
+fn replace_if_newer(current: &RwLock<CurrentSnapshot>, meta: &SnapshotMeta, file: &SnapshotFile) {
     let mut current = current.write();
     if current
         .as_ref()
-        .is_none_or(|(known, _)| known.last_log_id <= meta.last_log_id)
+        .is_none_or(|(existing, _)| existing.last_log_id <= meta.last_log_id)
     {
         *current = Some((meta.clone(), file.clone()));
     }
 }
 
-async fn on_disk<T: Send + 'static>(
+async fn blocking_io<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, SnapshotError> + Send + 'static,
 ) -> Result<T, SnapshotError> {
     match blocking(work).await {

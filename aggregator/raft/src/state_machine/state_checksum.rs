@@ -1,9 +1,9 @@
-//! Checksums that detect a replica with a different state, and the quarantine of such a replica.
+//! State checksums, used to detect and quarantine a replica that has diverged.
 //!
-//! All replicas compute a checksum of the whole state at the same log entries: the first one after
-//! each full interval of the log's clock. Members exchange the latest checksums when they probe
-//! each other. A node is quarantined if a majority of the voters agrees on another state, whatever
-//! the cause, such as a bit flip in memory or a software defect.
+//! Every replica checksums its entire state at the same log entries: the first entry in each
+//! interval of cluster time. Members exchange their latest checksums when they probe each other. If
+//! a quorum agrees on a different state, the outlier is quarantined, whether the cause is a bit
+//! flip in memory, a bug or anything else.
 
 use std::collections::VecDeque;
 use std::fs;
@@ -23,69 +23,75 @@ use tiercel_state::codec::{CodecError, Encoded};
 use tiercel_state::{State, UnixMillis};
 use tracing::{error, warn};
 
-/// Number of checksums to keep. Nodes are never further apart than one interval plus the time
-/// between two probes.
+/// Number of checksums to keep. Members are never more than one checksum interval plus one probe
+/// interval apart.
 const CHECKSUMS_KEPT: usize = 16;
 
-/// Name of the file that keeps a node quarantined after a restart. It contains the reason, and is
-/// stored beside the snapshots.
-const MARK: &str = "quarantine";
+/// The file that persists a quarantine across restarts. It contains the reason, and is stored next
+/// to the snapshots.
+const QUARANTINE_FILE: &str = "quarantine";
 
-/// Latest state checksums and quarantine status of this replica. Clones share them.
+/// This replica's latest checksums and quarantine status. Clones share the same state.
 #[derive(Debug, Clone)]
 pub(crate) struct DivergenceMonitor {
-    mark: PathBuf,
+    quarantine_file: PathBuf,
     reason: Arc<OnceLock<String>>,
     checksums: Arc<Mutex<VecDeque<StateChecksum>>>,
-    /// Whether a checksum is being computed. Only one is computed at a time, because each needs its
-    /// own copy of the parts of the state that change meanwhile.
+    /// Whether a checksum is in progress. Only one runs at a time, because each needs its own copy
+    /// of any state that changes while it runs.
     is_computing: Arc<AtomicBool>,
 }
 
 impl DivergenceMonitor {
-    /// Restores the quarantine status from before a restart.
-    pub(crate) fn open(folder: &Path) -> io::Result<Self> {
-        let mark = folder.join(MARK);
-        let reason = match fs::read_to_string(&mark) {
+    /// Loads the persisted quarantine status.
+    pub(crate) fn open(dir: &Path) -> io::Result<Self> {
+        let quarantine_file = dir.join(QUARANTINE_FILE);
+        let reason = match fs::read_to_string(&quarantine_file) {
             Ok(reason) => OnceLock::from(reason.trim().to_owned()),
             Err(error) if error.kind() == io::ErrorKind::NotFound => OnceLock::new(),
             Err(error) => return Err(error),
         };
         Ok(Self {
-            mark,
+            quarantine_file,
             reason: Arc::new(reason),
             checksums: Arc::default(),
             is_computing: Arc::default(),
         })
     }
 
-    /// Returns why this node is quarantined, if it is.
+    /// Returns the reason if this member is quarantined.
     pub(crate) fn quarantine_reason(&self) -> Option<&str> {
         self.reason.get().map(String::as_str)
     }
 
-    /// Quarantines this node until an operator replaces it.
+    /// Quarantines this member until an operator replaces it.
     pub(crate) fn quarantine(&self, reason: &str) {
         if self.reason.set(reason.to_owned()).is_err() {
             return;
         }
-        error!(reason, "node quarantined: it neither votes nor serves");
+        error!(
+            reason,
+            "member quarantined: no longer voting or serving requests"
+        );
 
-        // An empty file quarantines the node too, and can usually still be created on a full disk.
-        let write = |text: &str| write_atomically(&self.mark, text.as_bytes(), Durability::Synced);
+        // Fall back to an empty file, which has the same effect and can usually be created even on
+        // a full disk.
+        let write = |text: &str| {
+            write_atomically(&self.quarantine_file, text.as_bytes(), Durability::Synced)
+        };
         if let Err(error) = write(reason).or_else(|_| write("")) {
-            // Without the file, a restarted node would vote until the difference is detected again.
-            error!(%error, path = %self.mark.display(), "failed to write quarantine file: do not restart this node");
+            // Without the file, a restarted member would vote until the divergence is detected
+            // again.
+            error!(%error, path = %self.quarantine_file.display(), "failed to write quarantine file: do not restart this member");
         }
     }
 
-    /// Returns the latest checksums, the oldest first.
+    /// Returns the latest checksums, oldest first.
     pub(crate) fn checksums(&self) -> Vec<StateChecksum> {
         self.checksums.lock().iter().cloned().collect()
     }
 
-    /// Computes the checksum of a state in the background. Skips it if the previous computation is
-    /// still running.
+    /// Checksums `state` in the background, unless the previous computation is still running.
     pub(crate) fn start_checksum(&self, log_index: u64, state: State) {
         if self.is_computing.swap(true, Ordering::AcqRel) {
             return;
@@ -93,25 +99,25 @@ impl DivergenceMonitor {
         let this = self.clone();
         tokio::spawn(async move {
             match blocking(move || checksum(&state)).await {
-                Ok(Ok(sha256)) => this.remember(StateChecksum { log_index, sha256 }),
+                Ok(Ok(sha256)) => this.record(StateChecksum { log_index, sha256 }),
                 Ok(Err(error)) => warn!(%error, log_index, "failed to compute state checksum"),
-                // The node is stopping.
+                // The member is shutting down.
                 Err(_) => {}
             }
             this.is_computing.store(false, Ordering::Release);
         });
     }
 
-    fn remember(&self, checksum: StateChecksum) {
-        let mut known = self.checksums.lock();
-        known.push_back(checksum);
-        while known.len() > CHECKSUMS_KEPT {
-            known.pop_front();
+    fn record(&self, checksum: StateChecksum) {
+        let mut checksums = self.checksums.lock();
+        checksums.push_back(checksum);
+        while checksums.len() > CHECKSUMS_KEPT {
+            checksums.pop_front();
         }
     }
 }
 
-/// Returns whether the log's clock has entered another interval.
+/// Returns whether cluster time crossed an interval boundary.
 pub(crate) fn is_checksum_due(before: UnixMillis, now: UnixMillis, interval: Duration) -> bool {
     let interval_ms = u64::try_from(interval.as_millis())
         .unwrap_or(u64::MAX)
@@ -119,8 +125,8 @@ pub(crate) fn is_checksum_due(before: UnixMillis, now: UnixMillis, interval: Dur
     before.0 / interval_ms != now.0 / interval_ms
 }
 
-/// Computes the checksum in the data format of the cluster, so that members of different releases
-/// agree during an upgrade.
+/// Checksums the state in the cluster's data format, so that different releases agree during an
+/// upgrade.
 fn checksum(state: &State) -> Result<String, CodecError> {
     let encoded = Encoded::new(state.format(), state)?;
     Ok(hex::encode(digest(&SHA256, encoded.bytes())))
@@ -134,7 +140,7 @@ mod tests {
     };
 
     #[test]
-    fn checksum_is_of_everything_and_due_once_in_each_interval() {
+    fn checksum_tracks_state_and_is_due_once_per_interval() {
         let mut state = State::default();
         let empty = checksum(&state).unwrap();
         assert_eq!(empty, checksum(&State::default()).unwrap());
@@ -155,8 +161,8 @@ mod tests {
     }
 
     #[test]
-    fn checksum_finds_a_single_bit_that_differs() {
-        // Three arbitrary alerts give the state some content.
+    fn checksum_detects_single_bit_flip() {
+        // Populate the state with three arbitrary alerts.
         let mut state = State::default();
         let warning = 4.try_into().unwrap();
         let alert = tiercel_state::internal_alert("Disk is full", warning, "", state.now());
@@ -164,7 +170,7 @@ mod tests {
             Item::Alert(StoredAlert {
                 fingerprint: tiercel_state::Fingerprint(fingerprint),
                 spread_key: tiercel_state::SpreadKey(fingerprint),
-                targets: [Target::alone("audit")].into(),
+                targets: [Target::ungrouped("audit")].into(),
                 ..StoredAlert::new(&alert, Sender::cluster(), vec![7; 400].into())
             })
         });
@@ -188,13 +194,13 @@ mod tests {
             postcard::to_stdvec(&state).unwrap(),
         );
 
-        // Each bit of the encoded state is flipped in turn, and the checksum must change.
+        // Flipping any bit of the encoded state must change the checksum.
         let mut decodable_flips = 0;
         for bit in 0..bytes.len() * 8 {
             let mut flipped = bytes.clone();
             flipped[bit / 8] ^= 1 << (bit % 8);
 
-            // Many flips give bytes that cannot be decoded, and these have no checksum to compare.
+            // Many flips make the state undecodable, leaving no checksum to compare.
             if let Ok(state) = postcard::from_bytes::<State>(&flipped) {
                 assert_ne!(
                     checksum(&state).ok(),
@@ -209,21 +215,21 @@ mod tests {
         // The test is only meaningful if enough flips could be decoded.
         assert!(
             decodable_flips > bytes.len(),
-            "only {decodable_flips} bits of {} bytes were looked at",
+            "only {decodable_flips} bit flips in {} bytes were decodable",
             bytes.len()
         );
     }
 
     #[test]
-    fn quarantine_outlasts_a_restart() {
-        let folder = tempfile::tempdir().unwrap();
-        let divergence = DivergenceMonitor::open(folder.path()).unwrap();
+    fn quarantine_survives_restart() {
+        let dir = tempfile::tempdir().unwrap();
+        let divergence = DivergenceMonitor::open(dir.path()).unwrap();
         assert_eq!(divergence.quarantine_reason(), None);
         divergence.quarantine("it differs");
         divergence.quarantine("another reason");
         assert_eq!(divergence.quarantine_reason(), Some("it differs"));
         assert_eq!(
-            DivergenceMonitor::open(folder.path())
+            DivergenceMonitor::open(dir.path())
                 .unwrap()
                 .quarantine_reason(),
             Some("it differs")

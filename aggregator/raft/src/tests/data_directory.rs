@@ -1,4 +1,5 @@
-//! Lost, damaged and swapped files in the data directory: a node starts only if nothing is missing.
+//! Tests that a member refuses to start if files in its data directory are lost, corrupt or
+//! swapped.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -12,27 +13,27 @@ use tempfile::TempDir;
 use tiercel_proto::error::Chain;
 use tiercel_state::State;
 
-use super::stores::NoSink;
+use super::stores::NullSink;
 use crate::data_directory;
 use crate::log::LogStore;
 use crate::protocol::types::{Member, Membership, SnapshotMeta};
-use crate::state_machine::snapshot::{Contents, SNAPSHOTS, SnapshotFolder};
+use crate::state_machine::snapshot::{Contents, SNAPSHOTS, SnapshotDir};
 
-/// A stopped single node, whose log contains the entries 11 to 20 of this term, and whose snapshot
-/// ends at entry 12. `early` contains its files after entry 5.
-struct Stopped {
+/// A stopped member whose log holds entries 11 to 20 and whose snapshot ends at entry 12. `early`
+/// is an old backup of its files, with entries 1 to 5 and a snapshot at entry 3.
+struct StoppedMember {
     data: TempDir,
     early: TempDir,
 }
 
-async fn stopped_node(term: u64) -> Stopped {
-    let node = Stopped {
+async fn stopped_member(term: u64) -> StoppedMember {
+    let member = StoppedMember {
         data: tempfile::tempdir().unwrap(),
         early: tempfile::tempdir().unwrap(),
     };
-    let data = node.data.path();
+    let data = member.data.path();
     for entries in [1..=5, 6..=20] {
-        copy(data, node.early.path(), "");
+        copy(data, member.early.path(), "");
         let mut log = LogStore::open(&data.join("log.redb"), 1).unwrap();
         let is_complete = *entries.end() == 20;
         log.blocking_append(
@@ -48,25 +49,25 @@ async fn stopped_node(term: u64) -> Stopped {
         }
         log.close().await.unwrap();
     }
-    node
+    member
 }
 
 fn write_snapshot(data: &Path, log: &LogStore, term: u64, index: u64) {
     let last = Some(log_id(term, 1, index));
-    let nodes = BTreeMap::from([(
+    let members = BTreeMap::from([(
         1,
         Member {
             disk: log.disk(),
             ..Member::default()
         },
     )]);
-    let membership = Membership::new(last, openraft::Membership::new(vec![[1].into()], nodes));
+    let membership = Membership::new(last, openraft::Membership::new(vec![[1].into()], members));
     let meta = SnapshotMeta {
         last_log_id: last,
         last_membership: membership,
         ..SnapshotMeta::default()
     };
-    SnapshotFolder::open(&data.join(SNAPSHOTS))
+    SnapshotDir::open(&data.join(SNAPSHOTS))
         .unwrap()
         .store(&Contents {
             meta,
@@ -75,7 +76,7 @@ fn write_snapshot(data: &Path, log: &LogStore, term: u64, index: u64) {
         .unwrap();
 }
 
-/// Copies the files whose path starts with `prefix`, and removes those that `to` has in addition.
+/// Replaces the files in `to` whose paths start with `prefix` with the matching files in `from`.
 fn copy(from: &Path, to: &Path, prefix: &str) {
     remove(to, prefix);
     for file in files(from)
@@ -105,9 +106,9 @@ fn truncate(data: &Path, prefix: &str, length: impl Fn(u64) -> u64) {
     }
 }
 
-fn files(folder: &Path) -> Vec<String> {
-    let in_folder = |name: &str| {
-        let entries = fs::read_dir(folder.join(name))
+fn files(dir: &Path) -> Vec<String> {
+    let files_in = |name: &str| {
+        let entries = fs::read_dir(dir.join(name))
             .into_iter()
             .flatten()
             .map(|entry| entry.unwrap());
@@ -116,20 +117,19 @@ fn files(folder: &Path) -> Vec<String> {
             .map(|file| format!("{name}{}", file.file_name().to_str().unwrap()))
             .collect::<Vec<_>>()
     };
-    [in_folder(""), in_folder("snapshots/")].concat()
+    [files_in(""), files_in("snapshots/")].concat()
 }
 
-/// Returns why the node does not start, if it does not.
-async fn start(data: &Path) -> Option<String> {
+async fn startup_error(data: &Path) -> Option<String> {
     loop {
-        let error = match data_directory::open(data, 1, Arc::new(NoSink)).await {
+        let error = match data_directory::open(data, 1, Arc::new(NullSink)).await {
             Ok((log, _)) => {
                 log.close().await.unwrap();
                 return None;
             }
             Err(error) => Chain(&error).to_string(),
         };
-        // After a failed start, the log is locked until its writer thread has ended.
+        // After a failed start, the log stays locked until its writer thread exits.
         if !error.contains("in use by another process") {
             return Some(error);
         }
@@ -137,40 +137,36 @@ async fn start(data: &Path) -> Option<String> {
     }
 }
 
-/// Damages a copy of the files of a stopped node in 18 ways, and starts the node. The intact log
-/// has the entries 11 to 20, and the snapshot covers those up to 12. The old backup has the entries
-/// 1 to 5 and a snapshot up to 3, which leaves a gap before the intact log.
 #[tokio::test]
-async fn node_starts_only_if_its_files_are_complete_and_belong_together() {
-    // A damage changes the files in `data`. `early` is an old backup of the same node, and `other`
-    // has the files of another node. The helpers select files by a prefix of their path.
-    // The marker `log.mark` counts the writes to the log, to detect an older copy of it. A missing
-    // marker proves nothing, and a node without any files starts as a new one.
-    type Damage = fn(data: &Path, early: &Path, other: &Path);
+async fn member_starts_only_with_complete_and_consistent_files() {
+    // Modifies the files in `data`. `early` is an old backup of the same member, and `other` holds
+    // another member's files.
+    type Corruption = fn(data: &Path, early: &Path, other: &Path);
 
-    // Each row ends with a part of the expected error. The empty text means that the node starts.
-    let starts = "";
+    // Each case ends with a substring of the expected error, or an empty string if startup
+    // succeeds. A missing marker proves nothing, and a member with no files starts fresh.
+    let no_error = "";
     let lost = "log.redb is missing or empty, but ";
-    let damaged = "log.redb is damaged: ";
-    let older = "log.redb is an older copy or belongs to another node";
+    let corrupt = "log.redb is corrupt: ";
+    let older = "log.redb is an older copy or belongs to another member";
     let no_snapshot = "is missing: the log starts after entry 10; ";
-    let mixed = "belong to different nodes or clusters; ";
-    let table: [(&str, Damage, &str); 18] = [
-        ("nothing", |_, _, _| {}, starts),
+    let mixed = "belong to different members or clusters; ";
+    let table: [(&str, Corruption, &str); 18] = [
+        ("nothing", |_, _, _| {}, no_error),
         (
             "all files are missing",
             |data, _, _| remove(data, ""),
-            starts,
+            no_error,
         ),
         (
             "marker is missing",
             |data, _, _| remove(data, "log.mark"),
-            starts,
+            no_error,
         ),
         (
             "marker is empty",
             |data, _, _| truncate(data, "log.mark", |_| 0),
-            starts,
+            no_error,
         ),
         (
             "log is missing",
@@ -190,12 +186,12 @@ async fn node_starts_only_if_its_files_are_complete_and_belong_together() {
         (
             "log is truncated",
             |data, _, _| truncate(data, "log.redb", |length| length / 2),
-            damaged,
+            corrupt,
         ),
         (
             "log has only its header",
             |data, _, _| truncate(data, "log.redb", |_| 100),
-            damaged,
+            corrupt,
         ),
         (
             "log is from a backup",
@@ -208,12 +204,12 @@ async fn node_starts_only_if_its_files_are_complete_and_belong_together() {
             older,
         ),
         (
-            "log is that of another node",
+            "log is from another member",
             |data, _, other| copy(other, data, "log.redb"),
             older,
         ),
         (
-            "log and marker are those of another node",
+            "log and marker are from another member",
             |data, _, other| copy(other, data, "log"),
             mixed,
         ),
@@ -228,14 +224,14 @@ async fn node_starts_only_if_its_files_are_complete_and_belong_together() {
             no_snapshot,
         ),
         (
-            "snapshot is that of another cluster",
+            "snapshot is from another cluster",
             |data, _, other| copy(other, data, "snapshots"),
             mixed,
         ),
         (
             "snapshot is empty",
             |data, _, _| truncate(data, "snapshots", |_| 0),
-            "truncated header; replace this node",
+            "truncated header; replace this member",
         ),
         (
             "snapshot is truncated",
@@ -244,26 +240,26 @@ async fn node_starts_only_if_its_files_are_complete_and_belong_together() {
         ),
     ];
 
-    // The two nodes wrote their logs in different terms, 2 and 3.
-    let (node, other) = (stopped_node(2).await, stopped_node(3).await);
-    for (what, damage, expected) in table {
+    // The two members wrote their logs in different terms.
+    let (member, other) = (stopped_member(2).await, stopped_member(3).await);
+    for (case, corrupt_files, expected) in table {
         let data = tempfile::tempdir().unwrap();
-        copy(node.data.path(), data.path(), "");
-        damage(data.path(), node.early.path(), other.data.path());
-        // Start twice: a failed start must not change the files so that the next start accepts
-        // them.
+        copy(member.data.path(), data.path(), "");
+        corrupt_files(data.path(), member.early.path(), other.data.path());
+        // Start twice, to check that a failed start doesn't leave the files in a state that the
+        // next one accepts.
         for _ in 0..2 {
-            let start_error = start(data.path()).await;
+            let start_error = startup_error(data.path()).await;
             match start_error {
-                None => assert_eq!(expected, starts, "{what}"),
+                None => assert_eq!(expected, no_error, "{case}"),
                 Some(error) => {
                     assert!(
-                        expected != starts && error.contains(expected),
-                        "{what}: {error}"
+                        expected != no_error && error.contains(expected),
+                        "{case}: {error}"
                     );
                     assert!(
                         error.contains(data.path().to_str().unwrap()),
-                        "{what}: {error}"
+                        "{case}: {error}"
                     );
                 }
             }

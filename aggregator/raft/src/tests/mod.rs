@@ -1,4 +1,4 @@
-//! Tests of the log store and the state machine, also after power cuts.
+//! Log store and state machine tests, including recovery from power loss.
 
 mod data_directory;
 mod disk;

@@ -1,5 +1,5 @@
-//! Power cuts during writes of the log or a snapshot: synced data must survive, and nothing else
-//! may appear.
+//! Tests power loss during log and snapshot writes. Synced data must survive, and recovery must
+//! never return data that wasn't written.
 
 use openraft::RaftLogReader as _;
 use openraft::storage::{RaftLogStorage as _, RaftLogStorageExt as _};
@@ -11,14 +11,14 @@ use tiercel_interpose::Journal;
 use super::disk::Disk;
 use crate::log::LogStore;
 use crate::protocol::types::{Entry, LogId, SnapshotMeta, Vote};
-use crate::state_machine::snapshot::{self, SnapshotFolder};
+use crate::state_machine::snapshot::{self, SnapshotDir};
 use tiercel_state::codec::{Encoded, FORMAT};
 use tiercel_state::{Admission, Batch, Command, Item, Numbering, Policy, State, UnixMillis};
 
 /// Number of test runs. Each has its own random operations and one power cut.
-const CUTS: u64 = 100;
+const RUNS: u64 = 100;
 
-/// Steps per history. Each step needs one to three transactions.
+/// Steps per run. Each step takes one to three transactions.
 const STEPS: usize = 16;
 
 /// Upper bound for the random number of disk operations before the power cut. A run that finishes
@@ -33,9 +33,9 @@ struct Contents {
     entries: Vec<Vec<u8>>,
 }
 
-/// An operation of the Raft core on the log.
+/// An operation that the Raft core performs on the log.
 #[derive(Debug, Clone)]
-enum Act {
+enum LogOp {
     Append(Vec<Entry>),
     Truncate(LogId),
     Purge(LogId),
@@ -54,44 +54,44 @@ struct History {
 }
 
 impl History {
-    /// Chooses a random operation and records what the log must contain after it. Of ten
-    /// operations, about one truncates, one purges, two vote and six append.
-    fn next_act(&mut self, random: &mut StdRng) -> Act {
-        let act = match random.random_range(0..10) {
-            // Truncating removes the newest entries, and purging the oldest. One entry remains.
+    /// Picks a random operation and records the expected log contents after it.
+    fn next_op(&mut self, random: &mut StdRng) -> LogOp {
+        let op = match random.random_range(0..10) {
+            // Truncating removes the newest entries, and purging removes the oldest. Both leave at
+            // least one entry.
             0 if self.entries.len() > 1 => {
                 let kept = random.random_range(1..self.entries.len());
                 let first = self.entries[kept].log_id;
                 self.entries.truncate(kept);
                 self.next_index = first.index;
-                Act::Truncate(first)
+                LogOp::Truncate(first)
             }
             1 if self.entries.len() > 1 => {
                 let through = self.entries[random.random_range(0..self.entries.len() - 1)].log_id;
                 self.entries.retain(|entry| entry.log_id > through);
                 self.contents.purged = Some(through);
-                Act::Purge(through)
+                LogOp::Purge(through)
             }
             2 | 3 => {
                 self.term += 1;
                 let vote = Vote::new(self.term, random.random_range(1..4));
                 self.contents.vote = Some(vote);
-                Act::Vote(vote)
+                LogOp::Vote(vote)
             }
             _ => {
                 let entries: Vec<_> = (0..random.random_range(1..6))
                     .map(|_| self.entry(random))
                     .collect();
                 self.entries.extend(entries.iter().cloned());
-                Act::Append(entries)
+                LogOp::Append(entries)
             }
         };
         self.contents.entries = self.entries.iter().map(encoded).collect();
         self.versions.push(self.contents.clone());
-        act
+        op
     }
 
-    /// Returns the next log entry. Only its random size matters, not the meaning of its command.
+    /// Returns the next log entry, with a random size and an arbitrary command.
     fn entry(&mut self, random: &mut StdRng) -> Entry {
         let reason = "x".repeat(random.random_range(0..9_000)).into();
         let batches = vec![Batch {
@@ -124,12 +124,12 @@ fn encoded(entry: &Entry) -> Vec<u8> {
     postcard::to_stdvec(entry).unwrap()
 }
 
-async fn carry_out(mut log: LogStore, act: Act) -> bool {
-    let result = match act {
-        Act::Append(entries) => log.blocking_append(entries).await,
-        Act::Truncate(first) => log.truncate(first).await,
-        Act::Purge(through) => log.purge(through).await,
-        Act::Vote(vote) => log.save_vote(&vote).await,
+async fn execute(mut log: LogStore, op: LogOp) -> bool {
+    let result = match op {
+        LogOp::Append(entries) => log.blocking_append(entries).await,
+        LogOp::Truncate(first) => log.truncate(first).await,
+        LogOp::Purge(through) => log.purge(through).await,
+        LogOp::Vote(vote) => log.save_vote(&vote).await,
     };
     result.is_ok()
 }
@@ -143,18 +143,15 @@ async fn contents(log: &mut LogStore) -> Contents {
     }
 }
 
-/// Runs random operations on a log until its disk loses power, and checks that the reopened log has
-/// lost no acknowledged operation. Returns whether the disk failed before the operations ended.
+/// Runs random operations until the disk loses power, then checks that no acknowledged operation
+/// was lost. Returns whether the power failed before the run finished.
 async fn check(seed: u64) -> bool {
     let random = &mut StdRng::seed_from_u64(seed);
     let disk = Disk::default();
     let log = LogStore::open_on(disk.clone(), 1).unwrap();
 
-    // The simulated disk loses power after a random number of disk operations.
     disk.fail_after(random.random_range(0..OPERATIONS_MAX));
 
-    // `history.versions[n]` is what the log must contain after the first `n` acts: appends,
-    // truncations, purges and votes. `acknowledged` counts the acts that the log has confirmed.
     let mut history = History {
         next_index: 1,
         term: 1,
@@ -164,12 +161,11 @@ async fn check(seed: u64) -> bool {
     let mut acknowledged = 0;
     for _ in 0..STEPS {
         // The log store may write concurrent operations in one transaction.
-        let acts: Vec<_> = (0..random.random_range(1..4))
-            .map(|_| history.next_act(random))
+        let ops: Vec<_> = (0..random.random_range(1..4))
+            .map(|_| history.next_op(random))
             .collect();
         let succeeded =
-            futures::future::join_all(acts.into_iter().map(|act| carry_out(log.clone(), act)))
-                .await;
+            futures::future::join_all(ops.into_iter().map(|op| execute(log.clone(), op))).await;
         acknowledged += succeeded.iter().take_while(|is_ok| **is_ok).count();
         if succeeded.contains(&false) {
             break;
@@ -179,23 +175,24 @@ async fn check(seed: u64) -> bool {
     let disk_after_cut = disk.cut_power(random);
     drop(log);
 
-    // The log must be as it was after the last acknowledged operation, or after a later one.
+    // The log must match its state after the last acknowledged operation or a later one.
     let mut log = LogStore::open_on(disk_after_cut, 1).unwrap();
-    let found = contents(&mut log).await;
+    let actual = contents(&mut log).await;
     let possible = &history.versions[acknowledged..];
     assert!(
-        possible.contains(&found),
-        "seed {seed}: after {acknowledged} acknowledged acts the log holds {} entries, vote {:?}, purged {:?}; {}",
-        found.entries.len(),
-        found.vote,
-        found.purged,
+        possible.contains(&actual),
+        "seed {seed}: after {acknowledged} acknowledged operations, the log has {} entries, vote \
+         {:?}, purged {:?}; {}",
+        actual.entries.len(),
+        actual.vote,
+        actual.purged,
         match history
             .versions
             .iter()
-            .position(|version| *version == found)
+            .position(|version| *version == actual)
         {
-            Some(version) => format!("that is how it was after {version}"),
-            None => "it never was like that".to_owned(),
+            Some(version) => format!("this matches the state after operation {version}"),
+            None => "this matches no earlier state".to_owned(),
         }
     );
     // The log must accept new entries after the restart.
@@ -214,15 +211,15 @@ async fn check(seed: u64) -> bool {
 }
 
 #[tokio::test]
-async fn log_keeps_what_it_acknowledged_before_a_power_cut() {
+async fn acknowledged_writes_survive_power_loss() {
     let mut cuts = 0;
-    for seed in 0..CUTS {
+    for seed in 0..RUNS {
         cuts += u64::from(check(seed).await);
     }
-    println!("{cuts} of {CUTS} power cuts came while something was written");
+    println!("{cuts} of {RUNS} runs lost power during a write");
     assert!(
-        cuts > CUTS / 2,
-        "{cuts} cuts came before the end of their history"
+        cuts > RUNS / 2,
+        "only {cuts} runs lost power before finishing"
     );
 }
 
@@ -238,14 +235,14 @@ fn snapshot(index: u64) -> snapshot::Contents {
 }
 
 #[test]
-fn newest_finished_snapshot_survives_a_power_cut_at_every_moment() {
-    let folder = tempfile::tempdir().unwrap();
+fn latest_complete_snapshot_survives_power_loss_at_any_step() {
+    let dir = tempfile::tempdir().unwrap();
 
-    // The journal records each step on the file system while three snapshots are stored. `finished`
-    // has the number of steps after which each snapshot was complete, and its log index.
+    // Record every filesystem step while storing three snapshots. `finished` pairs the step at
+    // which each snapshot was complete with its log index.
     let mut finished = vec![(0, None)];
-    let journal = Journal::record(folder.path(), |steps| {
-        let snapshots = SnapshotFolder::open(folder.path()).unwrap();
+    let journal = Journal::record(dir.path(), |steps| {
+        let snapshots = SnapshotDir::open(dir.path()).unwrap();
         for index in [5, 12, 40] {
             snapshots.store(&snapshot(index)).unwrap();
             finished.push((steps(), Some(index)));
@@ -253,17 +250,17 @@ fn newest_finished_snapshot_survives_a_power_cut_at_every_moment() {
     });
     assert!(
         journal.steps() >= 3 * 5,
-        "create, write, sync, rename and sync the folder; saw {} steps",
+        "expected create, write, sync, rename and directory sync for each snapshot; saw {} steps",
         journal.steps()
     );
 
-    // Power is cut after each number of steps, 20 times with random losses of unsynced data. The
-    // snapshot that is left must be at least as new as the last finished one.
+    // Cut the power 20 times at each step, randomly dropping unsynced data. The surviving snapshot
+    // must be at least as new as the last completed one.
     let random = &mut StdRng::seed_from_u64(1);
     for steps in (0..=journal.steps()).flat_map(|steps| [steps; 20]) {
-        let left = tempfile::tempdir().unwrap();
-        journal.replay(steps, left.path(), random).unwrap();
-        let snapshots = SnapshotFolder::open(left.path()).unwrap();
+        let recovered = tempfile::tempdir().unwrap();
+        journal.replay(steps, recovered.path(), random).unwrap();
+        let snapshots = SnapshotDir::open(recovered.path()).unwrap();
         let loaded = snapshots
             .load()
             .unwrap_or_else(|error| panic!("after {steps} steps: {error}"));
@@ -271,14 +268,14 @@ fn newest_finished_snapshot_survives_a_power_cut_at_every_moment() {
             .and_then(|(contents, _)| contents.meta.last_log_id)
             .map(|id| id.index);
 
-        // `None` stands for no snapshot, and is less than any log index.
-        let safe = finished
+        // `None` (no snapshot) sorts before any log index.
+        let last_completed = finished
             .iter()
             .rfind(|(at, _)| *at <= steps)
             .and_then(|(_, index)| *index);
         assert!(
-            found >= safe,
-            "after {steps} steps snapshot {safe:?} was finished, and {found:?} is there"
+            found >= last_completed,
+            "after {steps} steps, expected at least snapshot {last_completed:?}, found {found:?}"
         );
     }
 }

@@ -1,4 +1,4 @@
-//! The stores under the test suite of openraft, and across restarts.
+//! Runs openraft's storage test suite, and tests the stores across restarts.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -13,12 +13,12 @@ use tiercel_state::{AlertSink, Command, Record, UnixMillis};
 use crate::log::LogStore;
 use crate::protocol::types::{Entry, StorageError, TypeConfig, Vote};
 use crate::state_machine::StateMachine;
-use crate::state_machine::snapshot::SnapshotFolder;
+use crate::state_machine::snapshot::SnapshotDir;
 
 /// An [`AlertSink`] that discards all records.
-pub(super) struct NoSink;
+pub(super) struct NullSink;
 
-impl AlertSink for NoSink {
+impl AlertSink for NullSink {
     fn record(&self, _: u64, _: Vec<Record>) {}
 }
 
@@ -26,20 +26,20 @@ struct Stores;
 
 impl StoreBuilder<TypeConfig, LogStore, StateMachine, TempDir> for Stores {
     async fn build(&self) -> Result<(TempDir, LogStore, StateMachine), StorageError> {
-        let folder = tempfile::tempdir().unwrap();
-        let log = LogStore::open(&folder.path().join("log.redb"), 1).unwrap();
-        let machine = open_machine(folder.path());
-        Ok((folder, log, machine))
+        let dir = tempfile::tempdir().unwrap();
+        let log = LogStore::open(&dir.path().join("log.redb"), 1).unwrap();
+        let machine = open_machine(dir.path());
+        Ok((dir, log, machine))
     }
 }
 
-fn open_machine(folder: &Path) -> StateMachine {
-    let snapshots = SnapshotFolder::open(&folder.join("snapshots")).unwrap();
-    StateMachine::open(snapshots, Arc::new(NoSink)).unwrap()
+fn open_machine(dir: &Path) -> StateMachine {
+    let snapshots = SnapshotDir::open(&dir.join("snapshots")).unwrap();
+    StateMachine::open(snapshots, Arc::new(NullSink)).unwrap()
 }
 
 #[test]
-fn stores_pass_the_suite_of_the_consensus_library() {
+fn stores_pass_openraft_test_suite() {
     Suite::test_all(Stores).unwrap();
 }
 
@@ -52,9 +52,9 @@ fn indexes(entries: &[Entry]) -> Vec<u64> {
 }
 
 #[tokio::test]
-async fn entries_after_the_end_of_a_truncated_log_are_absent() {
-    let folder = tempfile::tempdir().unwrap();
-    let mut log = LogStore::open(&folder.path().join("log.redb"), 1).unwrap();
+async fn truncated_entries_are_not_returned() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut log = LogStore::open(&dir.path().join("log.redb"), 1).unwrap();
     log.blocking_append(blanks(1..=20)).await.unwrap();
     log.truncate(log_id(2, 1, 16)).await.unwrap();
     for (start, expected) in [(15, &[15][..]), (16, &[]), (18, &[])] {
@@ -65,12 +65,12 @@ async fn entries_after_the_end_of_a_truncated_log_are_absent() {
     }
 }
 
-/// Regression test for seed 3579 of the simulation: a former leader sent the entries that remained
-/// after a purge, and the follower applied them despite the gap.
+/// Regression test for simulation seed 3579: a former leader sent the entries that remained after a
+/// purge, and the follower applied them despite the gap.
 #[tokio::test]
 async fn append_to_a_peer_never_skips_purged_entries() {
-    let folder = tempfile::tempdir().unwrap();
-    let mut log = LogStore::open(&folder.path().join("log.redb"), 1).unwrap();
+    let dir = tempfile::tempdir().unwrap();
+    let mut log = LogStore::open(&dir.path().join("log.redb"), 1).unwrap();
     log.blocking_append(blanks(1..=7)).await.unwrap();
     log.purge(log_id(2, 1, 5)).await.unwrap();
     for (start, expected) in [(1, &[][..]), (5, &[]), (6, &[6, 7])] {
@@ -82,14 +82,13 @@ async fn append_to_a_peer_never_skips_purged_entries() {
 }
 
 #[tokio::test]
-async fn log_is_the_same_after_a_restart() {
-    let folder = tempfile::tempdir().unwrap();
-    let path = folder.path().join("log.redb");
+async fn log_survives_restart() {
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("log.redb");
     let mut log = LogStore::open(&path, 1).unwrap();
     let disk = log.disk();
 
-    // Of 20 empty entries, 6 to 15 remain: `truncate` removes those from 16 on, and `purge` those
-    // up to 5. The arguments of `log_id` are term, node and index.
+    // Leave entries 6 to 15.
     log.blocking_append(blanks(1..=20)).await.unwrap();
     log.truncate(log_id(2, 1, 16)).await.unwrap();
     log.purge(log_id(2, 1, 5)).await.unwrap();
@@ -100,7 +99,7 @@ async fn log_is_the_same_after_a_restart() {
     drop(log);
 
     let mut log = LogStore::open(&path, 1).unwrap();
-    assert_eq!(log.disk(), disk, "by this its peers know it again");
+    assert_eq!(log.disk(), disk, "the disk ID must survive a restart");
     assert_eq!(log.read_vote().await.unwrap(), Some(vote));
     assert_eq!(log.read_committed().await.unwrap(), Some(log_id(2, 1, 12)));
     let state = log.get_log_state().await.unwrap();
@@ -117,34 +116,33 @@ async fn log_is_the_same_after_a_restart() {
 }
 
 #[tokio::test]
-async fn log_of_another_node_is_rejected() {
-    let folder = tempfile::tempdir().unwrap();
-    let path = folder.path().join("log.redb");
+async fn rejects_log_from_another_member() {
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("log.redb");
     LogStore::open(&path, 1).unwrap().close().await.unwrap();
     let error = LogStore::open(&path, 2).unwrap_err().to_string();
     assert!(
-        error.ends_with("set member.id to 1, or data_dir to the directory of member 2"),
+        error.ends_with("set member.id to 1, or point data_dir at member 2's directory"),
         "{error}"
     );
 }
 
 #[tokio::test]
 async fn append_to_a_peer_is_bounded_by_bytes_and_never_empty() {
-    let folder = tempfile::tempdir().unwrap();
-    let path = folder.path().join("log.redb");
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("log.redb");
     let mut log = LogStore::open(&path, 1).unwrap();
 
-    // Each entry has about 400 kB. A membership with many nodes stands in for a large batch.
+    // Each entry is about 400 kB. A huge membership list stands in for a large batch.
     let large = |index| {
-        let nodes = (0..100_000).collect();
-        membership_ent(2, 1, index, vec![nodes])
+        let voters = (0..100_000).collect();
+        membership_ent(2, 1, index, vec![voters])
     };
     log.blocking_append((1..=6).map(large).collect::<Vec<_>>())
         .await
         .unwrap();
 
-    // The range from 1 to before 7 has all six entries. A limited read of it from memory returns at
-    // least the first entry, but not all.
+    // A limited read from memory returns at least one entry, but not all six.
     let read = log.limited_get_log_entries(1, 7).await.unwrap();
     assert!((1..6).contains(&read.len()), "{} entries", read.len());
     assert_eq!(read[0].log_id.index, 1);
@@ -166,8 +164,8 @@ async fn append_to_a_peer_is_bounded_by_bytes_and_never_empty() {
 
 #[tokio::test]
 async fn log_is_purged_by_bytes_but_not_past_the_snapshot() {
-    let folder = tempfile::tempdir().unwrap();
-    let mut log = LogStore::open(&folder.path().join("log.redb"), 1).unwrap();
+    let dir = tempfile::tempdir().unwrap();
+    let mut log = LogStore::open(&dir.path().join("log.redb"), 1).unwrap();
     log.blocking_append(blanks(1..=100)).await.unwrap();
     let bytes = log.appended_bytes();
     assert_eq!(log.purge_points(bytes, 100).last(), None);
@@ -178,12 +176,10 @@ async fn log_is_purged_by_bytes_but_not_past_the_snapshot() {
 }
 
 #[tokio::test]
-async fn state_is_the_same_after_a_restart_from_its_snapshot() {
-    let folder = tempfile::tempdir().unwrap();
-    let mut machine = open_machine(folder.path());
+async fn restart_restores_state_from_snapshot() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut machine = open_machine(dir.path());
 
-    // A tick sets the clock of the state to `at`. The arguments of `log_id` and the first three of
-    // `membership_ent` are term, node and index.
     let tick = |index, at| Entry {
         log_id: log_id(1, 1, index),
         payload: openraft::EntryPayload::Normal(
@@ -195,29 +191,29 @@ async fn state_is_the_same_after_a_restart_from_its_snapshot() {
         .await
         .unwrap();
 
-    // Entry 3 is applied after the snapshot has begun, so the snapshot must not contain it.
+    // Entry 3 is applied after the builder is created, so the snapshot must not contain it.
     let mut builder = machine.get_snapshot_builder().await;
     machine.apply([tick(3, 900)]).await.unwrap();
     builder.build_snapshot().await.unwrap();
 
-    let mut restarted = open_machine(folder.path());
+    let mut restarted = open_machine(dir.path());
     let (last, membership) = restarted.applied_state().await.unwrap();
     assert_eq!(
         last,
         Some(log_id(1, 1, 2)),
-        "the snapshot is of the moment at which it was begun"
+        "the snapshot should reflect the state when the builder was created"
     );
     assert_eq!(membership.voter_ids().collect::<Vec<_>>(), [1, 2]);
     assert_eq!(restarted.shared().read().state.now(), UnixMillis(500));
 
-    // After entry 3 is applied again, the restarted state equals the original one.
+    // Reapplying entry 3 reproduces the original state.
     restarted.apply([tick(3, 900)]).await.unwrap();
-    let [restarted, original] =
-        [restarted, machine].map(|it| postcard::to_stdvec(&it.shared().read().state).unwrap());
+    let [restarted, original] = [restarted, machine]
+        .map(|replica| postcard::to_stdvec(&replica.shared().read().state).unwrap());
     assert_eq!(restarted, original);
 }
 
-/// Returns the vote and the entries that a node reads at start, or the error.
+/// Reads the vote and entries as a member does at startup.
 async fn read_log(path: &Path) -> Result<(Option<Vote>, Vec<Entry>), String> {
     let mut log =
         LogStore::open(path, 1).map_err(|error| tiercel_proto::error::Chain(&error).to_string())?;
@@ -230,16 +226,10 @@ async fn read_log(path: &Path) -> Result<(Option<Vote>, Vec<Entry>), String> {
     Ok((vote, entries))
 }
 
-/// Writes a log with a vote and 40 empty entries, and opens damaged copies of its file. `read_log`
-/// returns the contents of a log or an error. It must never return other contents than were
-/// written.
 #[tokio::test]
-async fn log_with_a_flipped_bit_or_without_its_end_is_rejected_or_whole() {
-    let folder = tempfile::tempdir().unwrap();
-    let (path, damaged) = (
-        folder.path().join("log.redb"),
-        folder.path().join("damaged.redb"),
-    );
+async fn corrupt_log_never_returns_wrong_data() {
+    let dir = tempfile::tempdir().unwrap();
+    let (path, corrupt) = (dir.path().join("log.redb"), dir.path().join("damaged.redb"));
     let mut log = LogStore::open(&path, 1).unwrap();
     log.save_vote(&Vote::new_committed(3, 1)).await.unwrap();
     for index in 1..=40 {
@@ -247,30 +237,31 @@ async fn log_with_a_flipped_bit_or_without_its_end_is_rejected_or_whole() {
     }
     log.close().await.unwrap();
     drop(log);
-    let written = read_log(&path).await.unwrap();
+    let original = read_log(&path).await.unwrap();
     let bytes = std::fs::read(&path).unwrap();
-    // Most of the file consists of empty pages, so only bytes other than zero are changed.
-    let places: Vec<usize> = (0..bytes.len()).filter(|at| bytes[*at] != 0).collect();
+    // Most of the file is empty pages, so only corrupt nonzero bytes.
+    let offsets: Vec<usize> = (0..bytes.len()).filter(|at| bytes[*at] != 0).collect();
 
-    // In about 200 places, a flipped bit must give an error or leave the contents unchanged.
+    // Flip a bit at about 200 offsets. Each flip must either cause an error or leave the contents
+    // unchanged.
     let mut rejected = 0;
-    for at in places.iter().step_by(places.len() / 200 + 1) {
+    for at in offsets.iter().step_by(offsets.len() / 200 + 1) {
         let mut flipped = bytes.clone();
         flipped[*at] ^= 1 << (at % 8);
-        std::fs::write(&damaged, flipped).unwrap();
-        match read_log(&damaged).await {
-            Ok(read) => assert_eq!(read, written, "with a flipped bit in byte {at}"),
+        std::fs::write(&corrupt, flipped).unwrap();
+        match read_log(&corrupt).await {
+            Ok(read) => assert_eq!(read, original, "with a flipped bit in byte {at}"),
             Err(_) => rejected += 1,
         }
     }
-    assert!(rejected > 0, "no flip hit anything");
+    assert!(rejected > 0, "no bit flip was detected");
 
-    // The same holds for a file that has lost half, its last page, or almost everything.
+    // The same goes for a truncated file.
     for length in [bytes.len() / 2, bytes.len() - 4096, 100] {
-        std::fs::write(&damaged, &bytes[..length]).unwrap();
-        let read = read_log(&damaged).await;
+        std::fs::write(&corrupt, &bytes[..length]).unwrap();
+        let read = read_log(&corrupt).await;
         assert!(
-            read.as_ref().map_or(true, |read| *read == written),
+            read.as_ref().map_or(true, |read| *read == original),
             "{length} of {} bytes: {read:?}",
             bytes.len()
         );

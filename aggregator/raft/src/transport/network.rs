@@ -1,4 +1,4 @@
-//! Sends the messages and snapshots of openraft to peers.
+//! Sends openraft messages and snapshots to peers.
 
 use std::future::Future;
 use std::time::Duration;
@@ -22,19 +22,19 @@ use tokio_stream::wrappers::ReceiverStream;
 use tracing::{debug, info, warn};
 
 use crate::protocol::snapshot_file::SnapshotFile;
-use crate::protocol::types::{Member, NodeId, RaftError, Snapshot, TypeConfig, Vote};
+use crate::protocol::types::{Member, MemberId, RaftError, Snapshot, TypeConfig, Vote};
 use crate::protocol::wire::{SNAPSHOT_CHUNK_BYTES, SnapshotHeader, decode};
 use crate::transport::append_limit::AppendLimit;
 use crate::transport::peers::{Peers, Traffic};
 
-/// Pause before an unreachable peer is contacted again. A restarted peer waits up to this long for
-/// its first entry.
-const DEAD_PEER_PAUSE: Duration = Duration::from_millis(200);
+/// Delay before retrying an unreachable peer. A restarted peer waits up to this long for its first
+/// entry.
+const UNREACHABLE_BACKOFF: Duration = Duration::from_millis(200);
 
-/// Number of snapshot chunks that are read ahead of the network.
+/// Number of snapshot chunks to read ahead.
 const SNAPSHOT_CHUNKS_AHEAD: usize = 4;
 
-type RpcError<E = openraft::error::Infallible> = RPCError<NodeId, Member, RaftError<E>>;
+type RpcError<E = openraft::error::Infallible> = RPCError<MemberId, Member, RaftError<E>>;
 
 /// Creates connections to peers.
 #[derive(Debug, Clone)]
@@ -45,7 +45,7 @@ pub(crate) struct Network {
 impl RaftNetworkFactory<TypeConfig> for Network {
     type Network = Connection;
 
-    async fn new_client(&mut self, target: NodeId, member: &Member) -> Connection {
+    async fn new_client(&mut self, target: MemberId, member: &Member) -> Connection {
         Connection {
             target,
             member: member.clone(),
@@ -58,22 +58,22 @@ impl RaftNetworkFactory<TypeConfig> for Network {
     }
 }
 
-/// The requests of one task of openraft to one peer.
+/// One openraft task's connection to a peer.
 #[derive(Debug)]
 pub(crate) struct Connection {
-    target: NodeId,
+    target: MemberId,
     member: Member,
     peers: Peers,
     is_reachable: bool,
-    /// Which of the shared connections to the peer is used. Once this task has sent entries, its
-    /// heartbeats use the connection for entries too.
+    /// Selects which shared connection to use. Once this task has sent entries, its heartbeats use
+    /// the same connection as the entries.
     traffic: Traffic,
     append_limit: AppendLimit,
-    /// The index up to which the peer has confirmed that it has our entries.
+    /// The highest log index that the peer has acknowledged.
     confirmed_index: Option<u64>,
 }
 
-/// Method of the gRPC service. Both methods have the same signature.
+/// The gRPC method to call. Both have the same signature.
 #[derive(Debug, Clone, Copy)]
 enum Call {
     AppendEntries,
@@ -81,26 +81,23 @@ enum Call {
 }
 
 impl Connection {
-    /// Sends a Raft message to the peer and decodes its response, within the time limit of
-    /// `option`.
+    /// Sends a Raft message and decodes the response, subject to the timeout in `option`.
     async fn call<T: DeserializeOwned>(
         &mut self,
         call: Call,
         message: &impl Serialize,
         option: RPCOption,
     ) -> Result<T, RpcError> {
-        // `seal` encodes the message with the cluster, node and disk that it is meant for.
         let body = self
             .peers
-            .local_node
+            .local_member
             .seal(self.target, &self.member, message)
             .map_err(|error| RPCError::Network(NetworkError::new(&error)))?;
 
-        let answer = tokio::time::timeout(option.hard_ttl(), self.send(call, body)).await;
-        match answer {
+        let response = tokio::time::timeout(option.hard_ttl(), self.send(call, body)).await;
+        match response {
             Ok(Ok(body)) => {
-                // Any response shows that the peer is reachable (`None` is "no error"), even if it
-                // contains an error of its Raft instance.
+                // Any response proves that the peer is reachable, even a Raft error.
                 self.log_reachability(None);
                 let result: Result<T, RaftError> =
                     decode(&body).map_err(|error| RPCError::Network(NetworkError::new(&error)))?;
@@ -114,7 +111,7 @@ impl Connection {
                     Call::AppendEntries => RPCTypes::AppendEntries,
                     Call::Vote => RPCTypes::Vote,
                 },
-                id: self.peers.local_node.node,
+                id: self.peers.local_member.member_id,
                 target: self.target,
                 timeout: option.hard_ttl(),
             })),
@@ -122,7 +119,7 @@ impl Connection {
     }
 
     async fn send(&self, call: Call, body: Bytes) -> Result<Bytes, WireError> {
-        // With an invalid address, the peer counts as unreachable and this node continues.
+        // Treat an invalid address as an unreachable peer instead of a fatal error.
         let client = self.peers.shared_client(&self.member.raft, self.traffic);
         let mut client =
             client.map_err(|error| WireError::new(ErrorCode::Unavailable, error.to_string()))?;
@@ -136,8 +133,7 @@ impl Connection {
             .map_err(|status| WireError::from(&status))
     }
 
-    /// Records a failed call. The returned error makes openraft pause before it contacts the peer
-    /// again.
+    /// Records a failed call. The returned error makes openraft back off before retrying.
     fn record_failed_call(&mut self, error: WireError) -> RpcError {
         self.log_reachability(Some(&error));
         RPCError::Unreachable(Unreachable::new(&error))
@@ -163,7 +159,7 @@ impl RaftNetwork<TypeConfig> for Connection {
         &mut self,
         request: AppendEntriesRequest<TypeConfig>,
         option: RPCOption,
-    ) -> Result<AppendEntriesResponse<NodeId>, RpcError> {
+    ) -> Result<AppendEntriesResponse<MemberId>, RpcError> {
         self.append_limit
             .begin(request.entries.len() as u64)
             .map_err(|entries| {
@@ -189,10 +185,10 @@ impl RaftNetwork<TypeConfig> for Connection {
                 self.confirmed_index = self.confirmed_index.max(last_index.or(previous_index));
                 Ok(AppendEntriesResponse::Success)
             }
-            // The machine of the peer was reverted to a snapshot with its memory, which openraft
-            // cannot handle. The peer finds that out with its next probe, and stops.
+            // The peer was reverted to a VM snapshot that included its memory, which openraft can't
+            // handle. The peer detects this on its next probe and stops.
             AppendEntriesResponse::Conflict if previous_index <= self.confirmed_index => {
-                let message = "it has lost entries that it had stored";
+                let message = "peer lost entries that it had acknowledged";
                 Err(self.record_failed_call(WireError::new(ErrorCode::Unavailable, message)))
             }
             response @ (AppendEntriesResponse::Conflict
@@ -203,9 +199,9 @@ impl RaftNetwork<TypeConfig> for Connection {
 
     async fn vote(
         &mut self,
-        request: VoteRequest<NodeId>,
+        request: VoteRequest<MemberId>,
         option: RPCOption,
-    ) -> Result<VoteResponse<NodeId>, RpcError> {
+    ) -> Result<VoteResponse<MemberId>, RpcError> {
         self.call(Call::Vote, &request, option).await
     }
 
@@ -215,14 +211,14 @@ impl RaftNetwork<TypeConfig> for Connection {
         snapshot: Snapshot,
         cancel: impl Future<Output = ReplicationClosed> + OptionalSend + 'static,
         option: RPCOption,
-    ) -> Result<SnapshotResponse<NodeId>, StreamingError<TypeConfig, Fatal<NodeId>>> {
+    ) -> Result<SnapshotResponse<MemberId>, StreamingError<TypeConfig, Fatal<MemberId>>> {
         let transfer = self.transfer(vote, snapshot);
         tokio::select! {
             closed = cancel => Err(closed.into()),
             result = tokio::time::timeout(option.hard_ttl(), transfer) => match result {
                 Ok(result) => result,
                 Err(_) => {
-                    let error = WireError::new(ErrorCode::Timeout, "snapshot took too long");
+                    let error = WireError::new(ErrorCode::Timeout, "snapshot transfer timed out");
                     Err(unreachable(error))
                 }
             },
@@ -230,7 +226,7 @@ impl RaftNetwork<TypeConfig> for Connection {
     }
 
     fn backoff(&self) -> Backoff {
-        Backoff::new(std::iter::repeat(DEAD_PEER_PAUSE))
+        Backoff::new(std::iter::repeat(UNREACHABLE_BACKOFF))
     }
 }
 
@@ -240,22 +236,20 @@ impl Connection {
         &self,
         vote: Vote,
         snapshot: Snapshot,
-    ) -> Result<SnapshotResponse<NodeId>, StreamingError<TypeConfig, Fatal<NodeId>>> {
+    ) -> Result<SnapshotResponse<MemberId>, StreamingError<TypeConfig, Fatal<MemberId>>> {
         let Snapshot {
             meta,
             snapshot: file,
         } = snapshot;
         info!(peer = self.target, snapshot = %meta.snapshot_id, "sending snapshot");
 
-        // `seal` encodes the header with the cluster, node and disk that it is meant for.
-        // `unreachable` makes openraft treat an error as an unreachable peer.
         let header = SnapshotHeader {
             vote,
             meta: meta.clone(),
         };
         let header = self
             .peers
-            .local_node
+            .local_member
             .seal(self.target, &self.member, &header)
             .map_err(unreachable)?;
 
@@ -266,9 +260,9 @@ impl Connection {
 
         // A blocking task reads the file, while the request streams its chunks to the peer.
         let (sender, chunks) = mpsc::channel(SNAPSHOT_CHUNKS_AHEAD);
-        let reading = tokio::task::spawn_blocking(move || read_chunks(&file, header, &sender));
+        let reader = tokio::task::spawn_blocking(move || read_chunks(&file, header, &sender));
         let response = client.install_snapshot(ReceiverStream::new(chunks)).await;
-        if let Ok(Err(error)) = reading.await {
+        if let Ok(Err(error)) = reader.await {
             return Err(StreamingError::StorageError(
                 StorageIOError::read_snapshot(Some(meta.signature()), &error).into(),
             ));
@@ -278,7 +272,7 @@ impl Connection {
             .map_err(|status| unreachable(WireError::from(&status)))?
             .into_inner()
             .body;
-        let result: Result<SnapshotResponse<NodeId>, Fatal<NodeId>> =
+        let result: Result<SnapshotResponse<MemberId>, Fatal<MemberId>> =
             decode(&body).map_err(unreachable)?;
         result.map_err(|error| {
             RemoteError::new_with_node(self.target, self.member.clone(), error).into()
@@ -286,8 +280,8 @@ impl Connection {
     }
 }
 
-/// Reads a snapshot into the stream of chunks. Only the first chunk has the header. If the stream
-/// is closed, it stops without an error, because the response of the peer contains the cause.
+/// Reads a snapshot into `chunks`, with the header in the first chunk. A closed stream isn't an
+/// error here, because the peer's response carries the cause.
 fn read_chunks(
     file: &SnapshotFile,
     header: Bytes,
@@ -313,6 +307,6 @@ fn read_chunks(
     Ok(())
 }
 
-fn unreachable(error: WireError) -> StreamingError<TypeConfig, Fatal<NodeId>> {
+fn unreachable(error: WireError) -> StreamingError<TypeConfig, Fatal<MemberId>> {
     StreamingError::Unreachable(Unreachable::new(&error))
 }

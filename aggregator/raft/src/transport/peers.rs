@@ -1,6 +1,6 @@
-//! Connections to the other members. They outlive their requests, because a handshake with another
-//! region takes longer than the deadline of a vote. Log entries, snapshots and the history have
-//! connections of their own, so that they delay nothing else.
+//! Persistent connections to the other members. Connections are reused because a cross-region
+//! handshake takes longer than the vote timeout. Log entries, snapshots and history reads each get
+//! their own connection, so they don't delay other traffic.
 
 use std::collections::BTreeMap;
 use std::future::Future;
@@ -21,15 +21,15 @@ use tracing::debug;
 
 use crate::protocol::operation::{OperateRequest, OperationError, Outcome};
 use crate::protocol::peer_info::{PeerInfo, PeerInfoRequest};
-use crate::protocol::proposal::{Admitted, ProposeError};
-use crate::protocol::types::{Member, NodeId};
+use crate::protocol::proposal::{AdmitResult, ProposeError};
+use crate::protocol::types::{Member, MemberId};
 use crate::protocol::wire::{MESSAGE_BYTES_MAX, decode};
-use crate::transport::local_node::LocalNode;
+use crate::transport::local_member::LocalMember;
 
-/// Timeout for reading the history of a peer. It suffices for some megabytes from another region.
+/// Timeout for reading a peer's history. Long enough to transfer a few megabytes across regions.
 const HISTORY_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// What a connection is for.
+/// The kind of traffic that a connection carries.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Traffic {
     Entries,
@@ -43,23 +43,23 @@ type Clients = BTreeMap<(String, Traffic), RaftClient<Channel>>;
 /// Client for requests to other members.
 #[derive(Debug, Clone)]
 pub struct Peers {
-    pub(crate) local_node: LocalNode,
+    pub(crate) local_member: LocalMember,
     tls: ClientTls,
-    /// The shared connections, by the address of the peer and their purpose.
+    /// Shared connections, keyed by peer address and traffic kind.
     clients: Arc<Mutex<Clients>>,
 }
 
 impl Peers {
     /// Creates a client without any connections.
-    pub fn new(local_node: LocalNode, tls: ClientTls) -> Self {
+    pub fn new(local_member: LocalMember, tls: ClientTls) -> Self {
         Self {
-            local_node,
+            local_member,
             tls,
             clients: Arc::default(),
         }
     }
 
-    /// Creates a separate connection, which is opened at the first request.
+    /// Creates a client with its own connection, which is established on first use.
     pub(crate) fn client(&self, member: &Member) -> Result<RaftClient<Channel>, ConnectError> {
         client(&self.tls, &member.raft)
     }
@@ -67,12 +67,12 @@ impl Peers {
     /// Forwards batches to the leader, which responds after they are committed and applied.
     pub(crate) async fn forward_batches(
         &self,
-        leader: (NodeId, Member),
+        leader: (MemberId, Member),
         batches: Vec<Batch>,
-        deadline: Duration,
-    ) -> Result<Admitted, ProposeError> {
+        timeout: Duration,
+    ) -> Result<AdmitResult, ProposeError> {
         let (id, member) = leader;
-        let Ok(body) = self.local_node.seal_stored(id, &member, &batches) else {
+        let Ok(body) = self.local_member.seal_stored(id, &member, &batches) else {
             return Err(ProposeError::Busy);
         };
         drop(batches);
@@ -80,8 +80,8 @@ impl Peers {
             return Err(ProposeError::NotLeader { leader: None });
         };
 
-        match call(deadline, body, |request| client.propose(request)).await {
-            Ok(answer) => answer,
+        match call(timeout, body, |request| client.propose(request)).await {
+            Ok(response) => response,
             Err(error) => {
                 debug!(%error, leader = id, "failed to forward batches");
                 Err(ProposeError::Unknown)
@@ -89,16 +89,16 @@ impl Peers {
         }
     }
 
-    /// Forwards heartbeats of agents to the leader.
+    /// Forwards agent heartbeats to the leader.
     pub(crate) async fn forward_heartbeats(
         &self,
-        leader: (NodeId, Member),
+        leader: (MemberId, Member),
         heartbeats: &[HeartbeatReport],
-        deadline: Duration,
+        timeout: Duration,
     ) -> Result<(), ProposeError> {
         let (id, member) = leader;
         let Ok(body) = self
-            .local_node
+            .local_member
             .seal_stored(id, &member, &heartbeats.to_vec())
         else {
             return Err(ProposeError::Busy);
@@ -107,7 +107,7 @@ impl Peers {
             return Err(ProposeError::NotLeader { leader: None });
         };
 
-        call(deadline, body, |request| client.report_heartbeats(request))
+        call(timeout, body, |request| client.report_heartbeats(request))
             .await
             .unwrap_or(Err(ProposeError::Unknown))
     }
@@ -116,20 +116,20 @@ impl Peers {
     /// committed and applied.
     pub(crate) async fn user_action(
         &self,
-        leader: (NodeId, Member),
+        leader: (MemberId, Member),
         action: &(Author, UserAction),
-        deadline: Duration,
+        timeout: Duration,
     ) -> Result<(u64, Result<(), UserActionError>), ProposeError> {
         let (id, member) = leader;
-        let Ok(body) = self.local_node.seal_stored(id, &member, action) else {
+        let Ok(body) = self.local_member.seal_stored(id, &member, action) else {
             return Err(ProposeError::Busy);
         };
         let Ok(mut client) = self.shared_client(&member.raft, Traffic::Other) else {
             return Err(ProposeError::NotLeader { leader: None });
         };
 
-        match call(deadline, body, |request| client.user_action(request)).await {
-            Ok(answer) => answer,
+        match call(timeout, body, |request| client.user_action(request)).await {
+            Ok(response) => response,
             Err(error) => {
                 debug!(%error, leader = id, "failed to forward user action");
                 Err(ProposeError::Unknown)
@@ -137,25 +137,25 @@ impl Peers {
         }
     }
 
-    /// Forwards an operation of an operator to the leader.
+    /// Forwards an admin operation to the leader.
     pub(crate) async fn operate(
         &self,
-        leader: (NodeId, Member),
+        leader: (MemberId, Member),
         request: &OperateRequest,
-        deadline: Duration,
+        timeout: Duration,
     ) -> Result<Outcome, OperationError> {
         let (id, member) = leader;
         let body = self
-            .local_node
+            .local_member
             .seal(id, &member, request)
             .map_err(OperationError::unreachable)?;
         let mut client = self
             .shared_client(&member.raft, Traffic::Other)
             .map_err(OperationError::unreachable)?;
 
-        match call(deadline, body, |request| client.change_membership(request)).await {
-            Ok(answer) => answer,
-            // The request was rejected before the operation began, so nothing was changed.
+        match call(timeout, body, |request| client.change_membership(request)).await {
+            Ok(response) => response,
+            // The request was rejected before the operation started, so nothing changed.
             Err(error)
                 if matches!(error.code, ErrorCode::InvalidRequest | ErrorCode::Forbidden) =>
             {
@@ -166,47 +166,47 @@ impl Peers {
         }
     }
 
-    /// Requests the read index from the leader. A read is up to date after this node has applied
+    /// Requests the read index from the leader. Reads are up to date once this member has applied
     /// the log up to that index.
     pub(crate) async fn read_index(
         &self,
-        leader: (NodeId, Member),
-        deadline: Duration,
+        leader: (MemberId, Member),
+        timeout: Duration,
     ) -> Result<u64, OperationError> {
         let (id, member) = leader;
         let body = self
-            .local_node
+            .local_member
             .seal(id, &member, &())
             .map_err(OperationError::unreachable)?;
         let mut client = self
             .shared_client(&member.raft, Traffic::Other)
             .map_err(OperationError::unreachable)?;
-        call(deadline, body, |request| client.read_index(request))
+        call(timeout, body, |request| client.read_index(request))
             .await
             .map_err(OperationError::unreachable)?
     }
 
-    /// Requests an election from a follower, without waiting for its election timeout.
+    /// Asks a follower to start an election without waiting for its election timeout.
     pub(crate) async fn request_election(
         &self,
-        node: NodeId,
+        member_id: MemberId,
         member: &Member,
-        deadline: Duration,
+        timeout: Duration,
     ) -> Result<(), WireError> {
-        let body = self.local_node.seal(node, member, &())?;
+        let body = self.local_member.seal(member_id, member, &())?;
         let mut client = self
             .shared_client(&member.raft, Traffic::Other)
             .map_err(unavailable)?;
-        call(deadline, body, |request| client.timeout_now(request)).await
+        call(timeout, body, |request| client.timeout_now(request)).await
     }
 
     pub(crate) async fn read_history(
         &self,
-        node: NodeId,
+        member_id: MemberId,
         member: &Member,
         request: Bytes,
     ) -> Result<Result<Bytes, String>, WireError> {
-        let body = self.local_node.seal(node, member, &request)?;
+        let body = self.local_member.seal(member_id, member, &request)?;
         let mut client = self
             .shared_client(&member.raft, Traffic::History)
             .map_err(unavailable)?;
@@ -218,57 +218,57 @@ impl Peers {
 
     pub(crate) async fn query_agents(
         &self,
-        node: NodeId,
+        member_id: MemberId,
         member: &Member,
         request: Bytes,
-        deadline: Duration,
+        timeout: Duration,
     ) -> Result<Result<Bytes, String>, WireError> {
-        let body = self.local_node.seal(node, member, &request)?;
+        let body = self.local_member.seal(member_id, member, &request)?;
 
-        // The answers can be as large as blocks of the history. So they use the connection for the
-        // history, where they cannot delay a vote.
+        // Responses can be as large as history blocks, so use the history connection, where they
+        // can't delay a vote.
         let mut client = self
             .shared_client(&member.raft, Traffic::History)
             .map_err(unavailable)?;
-        call(deadline, body, |request| client.query_agents(request)).await
+        call(timeout, body, |request| client.query_agents(request)).await
     }
 
     pub(crate) async fn read_secret(
         &self,
-        node: NodeId,
+        member_id: MemberId,
         member: &Member,
         name: &str,
     ) -> Result<Option<String>, WireError> {
-        // A member that is down delays the use of a new configuration by this time.
+        // A member that is down delays applying a new configuration by this long.
         const TIMEOUT: Duration = Duration::from_secs(2);
 
-        let body = self.local_node.seal(node, member, &name)?;
+        let body = self.local_member.seal(member_id, member, &name)?;
         let mut client = self
             .shared_client(&member.raft, Traffic::Other)
             .map_err(unavailable)?;
         call(TIMEOUT, body, |request| client.read_secret(request)).await
     }
 
-    /// Requests the status of the node at this address, and measures the round-trip time.
+    /// Requests the status of the member at `address` and measures the round-trip time.
     pub(crate) async fn probe(
         &self,
         address: &str,
         request: &PeerInfoRequest,
-        deadline: Duration,
+        timeout: Duration,
     ) -> Result<(PeerInfo, Duration), WireError> {
         let mut client = self
             .shared_client(address, Traffic::Other)
             .map_err(unavailable)?;
-        let asked_at = Instant::now();
+        let sent_at = Instant::now();
         let mut request = Request::new(v1::RaftRequest {
             body: request.encode(),
         });
-        request.set_timeout(deadline);
-        let answer = in_time(deadline, client.peer_info(request)).await?;
-        Ok((PeerInfo::decode(&answer.body)?, asked_at.elapsed()))
+        request.set_timeout(timeout);
+        let response = with_timeout(timeout, client.peer_info(request)).await?;
+        Ok((PeerInfo::decode(&response.body)?, sent_at.elapsed()))
     }
 
-    /// Returns the connection to this address for this purpose, and creates it on first use.
+    /// Returns the shared connection for `address` and `traffic`, creating it on first use.
     pub(crate) fn shared_client(
         &self,
         address: &str,
@@ -286,7 +286,7 @@ impl Peers {
     }
 }
 
-/// Creates a connection to a peer, which is opened at the first request.
+/// Creates a peer client that connects lazily.
 pub(crate) fn client(tls: &ClientTls, address: &str) -> Result<RaftClient<Channel>, ConnectError> {
     let channel = tls.connect_lazy(address, None)?;
     Ok(RaftClient::new(channel)
@@ -296,7 +296,7 @@ pub(crate) fn client(tls: &ClientTls, address: &str) -> Result<RaftClient<Channe
 
 /// Sends one message and decodes the response.
 pub(crate) async fn call<T: DeserializeOwned, F>(
-    deadline: Duration,
+    timeout: Duration,
     body: Bytes,
     send: impl FnOnce(Request<v1::RaftRequest>) -> F,
 ) -> Result<T, WireError>
@@ -304,15 +304,15 @@ where
     F: Future<Output = Result<Response<v1::RaftResponse>, Status>>,
 {
     let mut request = Request::new(v1::RaftRequest { body });
-    request.set_timeout(deadline);
-    decode(&in_time(deadline, send(request)).await?.body)
+    request.set_timeout(timeout);
+    decode(&with_timeout(timeout, send(request)).await?.body)
 }
 
-async fn in_time(
-    deadline: Duration,
-    answer: impl Future<Output = Result<Response<v1::RaftResponse>, Status>>,
+async fn with_timeout(
+    timeout: Duration,
+    rpc: impl Future<Output = Result<Response<v1::RaftResponse>, Status>>,
 ) -> Result<v1::RaftResponse, WireError> {
-    match tokio::time::timeout(deadline, answer).await {
+    match tokio::time::timeout(timeout, rpc).await {
         Ok(Ok(response)) => Ok(response.into_inner()),
         Ok(Err(status)) => Err(WireError::from(&status)),
         Err(_) => Err(WireError::new(

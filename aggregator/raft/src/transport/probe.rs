@@ -8,51 +8,52 @@ use parking_lot::Mutex;
 
 use crate::clock::wall_clock;
 use crate::protocol::peer_info::{PeerInfo, PeerInfoRequest};
-use crate::protocol::types::{Member, NodeId, Raft};
+use crate::protocol::types::{Member, MemberId, Raft};
 use crate::transport::peers::Peers;
 use futures::future::join_all;
 use tiercel_proto::error::WireError;
 
-/// How long a member may take to respond. This also limits how long a restarted node waits before
-/// it takes part.
+/// The probe timeout. Also bounds how long a restarted member waits before rejoining the cluster.
 pub(crate) const RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Result of the last probe of one member.
+/// The result of probing one member.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PeerStatus {
-    /// The status of the member, or why it did not respond.
+    /// The member's status, or the probe error.
     pub response: Result<PeerInfo, WireError>,
     /// Round-trip time of the probe.
     pub round_trip: Duration,
-    /// How far the clock of the member is ahead of the local clock, accurate to about half of the
+    /// How far the member's clock is ahead of the local clock, accurate to about half the
     /// round-trip time.
     pub clock_skew_ms: i64,
 }
 
 impl PeerStatus {
-    /// Describes why the member at this address was not reached; `None` if it responded.
-    pub(crate) fn failure(&self, node: NodeId, address: &str) -> Option<String> {
+    /// Describes why the member is unreachable, or returns `None` if it responded.
+    pub(crate) fn failure(&self, member_id: MemberId, address: &str) -> Option<String> {
         let message = &self.response.as_ref().err()?.message;
-        // The message of the transport has the form `... ADDRESS: CAUSE`. Only the cause is kept.
+        // Transport errors look like `... ADDRESS: CAUSE`. Keep only the cause.
         let cause = message
             .rsplit_once(&format!("{address}: "))
             .map_or(message.as_str(), |(_, cause)| cause);
-        Some(format!("node {node} ({address}) was not reached: {cause}"))
+        Some(format!(
+            "member {member_id} ({address}) is unreachable: {cause}"
+        ))
     }
 
-    /// Returns whether the member responds and is not quarantined.
-    pub(crate) fn takes_part(&self) -> bool {
+    /// Returns whether the member responded and isn't quarantined.
+    pub(crate) fn is_available(&self) -> bool {
         self.response
             .as_ref()
             .is_ok_and(|peer_info| peer_info.quarantine.is_none())
     }
 }
 
-/// Results of the last probes of all other members. Clones share them.
-pub(crate) type PeerStatuses = Arc<Mutex<BTreeMap<NodeId, PeerStatus>>>;
+/// The latest probe result for each peer.
+pub(crate) type PeerStatuses = Arc<Mutex<BTreeMap<MemberId, PeerStatus>>>;
 
-/// Returns all members except this node.
-pub(crate) async fn others(raft: &Raft, node: NodeId) -> BTreeMap<NodeId, Member> {
+/// Returns all members except `local_id`.
+pub(crate) async fn other_members(raft: &Raft, local_id: MemberId) -> BTreeMap<MemberId, Member> {
     let members = raft.with_raft_state(|state| {
         let members = state.membership_state.effective().nodes();
         members
@@ -60,23 +61,23 @@ pub(crate) async fn others(raft: &Raft, node: NodeId) -> BTreeMap<NodeId, Member
             .collect::<BTreeMap<_, _>>()
     });
     let mut members = members.await.unwrap_or_default();
-    members.remove(&node);
+    members.remove(&local_id);
     members
 }
 
-/// Probes all these members at the same time.
+/// Probes the given members concurrently.
 pub(crate) async fn probe_peers(
     peers: &Peers,
-    members: BTreeMap<NodeId, Member>,
-) -> BTreeMap<NodeId, PeerStatus> {
+    members: BTreeMap<MemberId, Member>,
+) -> BTreeMap<MemberId, PeerStatus> {
     probe_peers_with(peers, members, &peers.peer_info_request(), RESPONSE_TIMEOUT).await
 }
 
 impl Peers {
     pub(crate) fn peer_info_request(&self) -> PeerInfoRequest {
-        let local = &self.local_node;
+        let local = &self.local_member;
         PeerInfoRequest {
-            node: local.node,
+            member_id: local.member_id,
             disk: local.disk,
             cluster: local.cluster(),
             with_history: false,
@@ -84,32 +85,32 @@ impl Peers {
     }
 }
 
-/// Like [`probe_peers`], with another request or timeout.
+/// Like [`probe_peers`], but with a custom request and timeout.
 pub(crate) async fn probe_peers_with(
     peers: &Peers,
-    members: BTreeMap<NodeId, Member>,
+    members: BTreeMap<MemberId, Member>,
     request: &PeerInfoRequest,
     timeout: Duration,
-) -> BTreeMap<NodeId, PeerStatus> {
-    let probes = members.into_iter().map(|(node, member)| async move {
+) -> BTreeMap<MemberId, PeerStatus> {
+    let probes = members.into_iter().map(|(member_id, member)| async move {
         (
-            node,
+            member_id,
             probe_peer(peers, &member.raft, request, timeout).await,
         )
     });
     join_all(probes).await.into_iter().collect()
 }
 
-/// Asks one peer for its status, and measures the round trip and how far its clock is ahead.
+/// Requests one peer's status, and measures the round-trip time and clock skew.
 async fn probe_peer(
     peers: &Peers,
     address: &str,
     request: &PeerInfoRequest,
     timeout: Duration,
 ) -> PeerStatus {
-    let answer = peers.probe(address, request, timeout).await;
+    let result = peers.probe(address, request, timeout).await;
     let now = wall_clock();
-    match answer {
+    match result {
         Ok((peer_info, round_trip)) => {
             // The peer read its clock about half a round trip ago.
             let half_ms = u64::try_from(round_trip.as_millis() / 2).unwrap_or_default();

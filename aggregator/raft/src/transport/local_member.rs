@@ -1,6 +1,7 @@
-//! Addresses messages to other members, and rejects those for another node, disk or cluster.
+//! Addresses outgoing messages, and rejects incoming ones that are meant for another member, disk
+//! or cluster.
 
-use crate::protocol::types::{Member, NodeId};
+use crate::protocol::types::{Member, MemberId};
 use crate::protocol::wire::{decode, encode};
 use crate::protocol::wire::{encode_command, invalid};
 use crate::state_machine::SharedState;
@@ -12,42 +13,41 @@ use tiercel_state::Command;
 use tiercel_state::codec::{Encoded, Stored};
 use uuid::Uuid;
 
-/// A message with its destination. The destination protects against swapped addresses, against
-/// nodes that lost their votes with their disk, and against messages of other clusters.
+/// A message and its intended recipient. Checking the recipient guards against swapped addresses,
+/// members that lost their disk and votes, and traffic from other clusters.
 #[derive(Debug, Serialize, Deserialize)]
-struct Addressed<T> {
+struct Envelope<T> {
     cluster: Option<Uuid>,
-    to: NodeId,
+    to: MemberId,
     disk: Uuid,
     message: T,
 }
 
-/// Identity and state of this node.
+/// This member's identity and state.
 #[derive(Debug, Clone)]
-pub struct LocalNode {
-    pub node: NodeId,
-    /// The ID of the disk of this node, which is created with its log.
+pub struct LocalMember {
+    pub member_id: MemberId,
+    /// The disk ID, generated along with the log.
     pub disk: Uuid,
-    /// The state that the node has applied.
+    /// The applied state.
     pub state: SharedState,
 }
 
-impl LocalNode {
-    /// Returns the cluster of this node, or `None` if the node has not applied the first entry of a
-    /// cluster yet.
+impl LocalMember {
+    /// Returns the cluster ID, or `None` until this member has applied the cluster's first entry.
     pub(crate) fn cluster(&self) -> Option<Uuid> {
         self.state.read().state.cluster_id()
     }
 
-    /// Encodes a message for a peer.
+    /// Encodes a message in an envelope addressed to a peer.
     pub(crate) fn seal(
         &self,
-        to: NodeId,
+        to: MemberId,
         member: &Member,
         message: &impl Serialize,
     ) -> Result<Bytes, WireError> {
         self.check_quarantine()?;
-        encode(&Addressed {
+        encode(&Envelope {
             cluster: self.cluster(),
             to,
             disk: member.disk,
@@ -55,45 +55,46 @@ impl LocalNode {
         })
     }
 
-    /// Decodes a message, and rejects it if it is for another node, disk or cluster.
+    /// Decodes a message, rejecting it if it is for another member, disk or cluster.
     pub(crate) fn open<T: DeserializeOwned>(&self, bytes: &[u8]) -> Result<T, WireError> {
         self.check_quarantine()?;
-        let Addressed {
+        let Envelope {
             cluster,
             to,
             disk,
             message,
         } = decode(bytes)?;
 
-        let rejected = |text: String| Err(WireError::new(ErrorCode::InvalidRequest, text));
-        if to != self.node {
+        let rejected = |reason: String| Err(WireError::new(ErrorCode::InvalidRequest, reason));
+        if to != self.member_id {
             return rejected(format!(
-                "message is for node {to}, this is node {}",
-                self.node
+                "message is for member {to}, but this is member {}",
+                self.member_id
             ));
         }
         if disk != self.disk {
             return rejected(format!(
-                "message is for an earlier data directory of node {to}"
+                "message is for member {to}'s previous data directory"
             ));
         }
         match (cluster, self.cluster()) {
             (Some(theirs), Some(ours)) if theirs != ours => rejected(format!(
-                "message is for cluster {theirs}, this is a node of cluster {ours}"
+                "message is for cluster {theirs}, but this member belongs to cluster {ours}"
             )),
             (Some(_) | None, Some(_) | None) => Ok(message),
         }
     }
 
-    /// Encodes a command in the format of the cluster.
+    /// Encodes a command in the cluster's format.
     pub(crate) fn encode_command(&self, command: &Command) -> Result<Encoded, WireError> {
         encode_command(self.state.read().state.format(), command)
     }
 
-    /// Encodes a message whose type may change in the next release, in the format of the cluster.
+    /// Like [`seal`](Self::seal), but uses the cluster's format, for types that may change between
+    /// releases.
     pub(crate) fn seal_stored(
         &self,
-        to: NodeId,
+        to: MemberId,
         member: &Member,
         value: &impl Stored,
     ) -> Result<Bytes, WireError> {
@@ -101,21 +102,21 @@ impl LocalNode {
         self.seal(to, member, &Encoded::new(format, value).map_err(invalid)?)
     }
 
-    /// Decodes a message of [`seal_stored`](Self::seal_stored).
+    /// Decodes a message from [`seal_stored`](Self::seal_stored).
     pub(crate) fn open_stored<T: Stored>(&self, bytes: &[u8]) -> Result<T, WireError> {
         self.open::<Encoded>(bytes)?.decode().map_err(invalid)
     }
 
-    /// Returns an error if this node is quarantined. It then neither sends nor accepts messages, so
-    /// it cannot vote, lead or follow.
+    /// Fails if this member is quarantined. Blocking all messages keeps it from voting, leading or
+    /// following.
     fn check_quarantine(&self) -> Result<(), WireError> {
         if self.state.divergence.quarantine_reason().is_none() {
             return Ok(());
         }
-        let text = format!(
-            "node {} is quarantined; `tiercelctl cluster doctor` shows the reason",
-            self.node
+        let message = format!(
+            "member {} is quarantined; run `tiercelctl cluster doctor` for details",
+            self.member_id
         );
-        Err(WireError::new(ErrorCode::Unavailable, text))
+        Err(WireError::new(ErrorCode::Unavailable, message))
     }
 }
