@@ -1,9 +1,9 @@
-//! Duration of searches in a history of a million alerts.
+//! Measures search latency over a history of a million alerts.
 //!
-//! `cargo bench -p tiercel-history [-- ALERTS [REPETITIONS]]`. The alerts have the fields of
-//! Falco's default rules and are spread over 30 days.
+//! Run with `cargo bench -p tiercel-history [-- ALERTS [REPETITIONS]]`. The alerts span 30 days and
+//! use the same fields as Falco's default rules.
 
-#![expect(clippy::print_stdout, reason = "the figures are the result")]
+#![expect(clippy::print_stdout, reason = "benchmarks print their results")]
 
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
@@ -19,68 +19,65 @@ use tiercel_state::{
     AlertOutcome, AlertSink as _, Record, Sender, SenderKind, StoredAlert, UnixMillis,
 };
 
-/// Number of alerts unless given as argument.
+/// Default number of alerts.
 const ALERTS: u64 = 1_000_000;
 
-/// Alerts in one log entry.
+/// Alerts per log entry.
 const ALERTS_PER_ENTRY: usize = 10_000;
 
 /// Time between the first and the last alert.
 const RANGE_MS: u64 = 30 * 24 * 3_600_000;
 
-/// Repetitions of each search, with different values, unless given as argument.
+/// Default number of times to run each search, with varying values.
 const REPETITIONS: u64 = 40;
 
-/// The goal for the 95th percentile of the search time.
-const GOAL: Duration = Duration::from_millis(300);
+const P95_TARGET: Duration = Duration::from_millis(300);
 
-/// Fills a history, and prints how long lists, histograms and facets take with various conditions.
+/// Fills a history and times list, histogram and facet queries with various conditions.
 fn main() {
-    // The first two numbers on the command line replace the defaults.
     let mut numbers = std::env::args().filter_map(|argument| argument.parse().ok());
     let (alerts, repetitions) = (
         numbers.next().unwrap_or(ALERTS),
         numbers.next().unwrap_or(REPETITIONS),
     );
 
-    // The retention is large enough to keep all alerts: 250 bytes for each, and at least 1 GiB.
-    let directory = tempfile::tempdir().expect("a temporary directory");
+    // Make the retention large enough to keep every alert.
+    let directory = tempfile::tempdir().expect("failed to create temporary directory");
     let retention = Retention {
         age_max: Duration::MAX,
         bytes_max: (250 * alerts).max(1 << 30),
     };
     let (history, mut writer) =
-        History::open_idle(directory.path(), retention).expect("a new history");
+        History::open_idle(directory.path(), retention).expect("failed to open history");
 
-    // Write the alerts, evenly spread over the period that ends now.
-    let mut writing = Duration::ZERO;
-    let mut random = StdRng::seed_from_u64(7);
+    // Spread the alerts evenly over a time range that ends now.
+    let mut write_time = Duration::ZERO;
+    let mut rng = StdRng::seed_from_u64(7);
     let newest_at = SystemTime::now()
         .duration_since(UNIX_EPOCH)
-        .expect("a clock after 1970")
+        .expect("clock should be after the Unix epoch")
         .as_millis();
-    let newest_at = u64::try_from(newest_at).expect("a clock before the year 584 million");
+    let newest_at = u64::try_from(newest_at).expect("timestamp should fit in a u64");
 
-    // Each round writes the alerts of one log entry. `writing` adds up the time of the writer
-    // alone.
+    // Write one log entry per iteration, timing only the writer.
     for first in (0..alerts).step_by(ALERTS_PER_ENTRY) {
         let numbers = first + 1..=(first + ALERTS_PER_ENTRY as u64).min(alerts);
         let received_at = |number| newest_at - RANGE_MS + number * RANGE_MS / alerts;
         let records = numbers
-            .map(|number| record(number, received_at(number), &mut random))
+            .map(|number| record(number, received_at(number), &mut rng))
             .collect();
         let log_index = first + 1;
         history.record(log_index, records);
-        let began_at = Instant::now();
+        let start = Instant::now();
         let must_flush = false;
         writer.catch_up(must_flush);
-        writing += began_at.elapsed();
+        write_time += start.elapsed();
     }
     let must_flush = true;
     writer.catch_up(must_flush);
 
     let totals = history.stats().totals;
-    let micros = writing.as_secs_f64() * 1e6 / alerts as f64;
+    let micros = write_time.as_secs_f64() * 1e6 / alerts as f64;
     println!(
         "{} alerts; each takes {} bytes on disk and {micros:.1} µs to write\n",
         totals.records,
@@ -88,7 +85,7 @@ fn main() {
     );
     println!(
         "{:<12} {:<60} {:>8} {:>8} {:>8}",
-        "search", "condition", "median", "p95", "longest"
+        "search", "condition", "median", "p95", "max"
     );
 
     let history = history.backend();
@@ -101,7 +98,7 @@ fn main() {
         top: 5,
     };
 
-    // Each condition gets the number of the repetition, so that most searches differ.
+    // Conditions take the repetition number so that most searches are distinct.
     let conditions: [fn(u64) -> String; 7] = [
         |_| "rule exists".to_owned(),
         |n| format!("hostname = host-{n} and priority <= warning"),
@@ -119,11 +116,11 @@ fn main() {
 
     let mut is_slow = false;
     for condition in conditions {
-        // Repeats one kind of search with this condition, and prints a row of the table.
+        // Times one kind of search and prints a table row.
         let mut measure = |name: &str, search: &dyn Fn(&Query)| {
             let duration = |n| {
                 let conditions =
-                    vec![SearchCondition::parse(&condition(n)).expect("a valid condition")];
+                    vec![SearchCondition::parse(&condition(n)).expect("condition should be valid")];
                 let query = Query {
                     filter: Filter {
                         conditions,
@@ -132,66 +129,62 @@ fn main() {
                     limit: 100,
                     ..Query::default()
                 };
-                let began_at = Instant::now();
+                let start = Instant::now();
                 search(&query);
-                began_at.elapsed()
+                start.elapsed()
             };
             let mut durations: Vec<Duration> = (1..=repetitions).map(duration).collect();
             durations.sort_unstable();
 
-            // These are the 50th, 95th and 100th percentile.
-            let [median, p95, longest] =
-                [50, 95, 100].map(|part| durations[(durations.len() * part).div_ceil(100) - 1]);
+            let [median, p95, longest] = [50, 95, 100]
+                .map(|percentile| durations[(durations.len() * percentile).div_ceil(100) - 1]);
             println!(
                 "{name:<12} {:<60} {median:>8.0?} {p95:>8.0?} {longest:>8.0?}",
                 condition(1)
             );
-            is_slow |= p95 > GOAL;
+            is_slow |= p95 > P95_TARGET;
         };
 
         measure("list", &|query| {
-            history.query(query).expect("a readable history");
+            history.query(query).expect("list query failed");
         });
         measure("histogram", &|query| {
             let steps_max = 180;
             let with_baseline = true;
             history
                 .histogram(query, until, steps_max, with_baseline)
-                .expect("a readable history");
+                .expect("histogram query failed");
         });
         measure("facets", &|query| {
-            history.facets(query, &facets).expect("a readable history");
+            history.facets(query, &facets).expect("facet query failed");
         });
     }
 
     println!(
-        "\nfalcosidekick-ui keeps all alerts in the memory of Redis, has no conditions, and exports 10,000 at most."
+        "\nFor comparison, falcosidekick-ui keeps all alerts in memory in Redis, doesn't support \
+         conditions, and exports at most 10,000 alerts."
     );
     println!(
-        "Goal: p95 below {GOAL:?}. {}",
-        if is_slow { "Missed." } else { "Reached." }
+        "Target: p95 under {P95_TARGET:?}. {}",
+        if is_slow { "Missed." } else { "Met." }
     );
 }
 
-/// Returns a random alert with the fields of Falco's default rules.
-fn record(number: u64, received_at: u64, random: &mut StdRng) -> Record {
+/// Returns a random alert with the same fields as Falco's default rules.
+fn record(number: u64, received_at: u64, rng: &mut StdRng) -> Record {
     // Taking the smaller of two random numbers makes some rules, hosts and programs more frequent
     // than others.
-    let mut choose = |count: usize| {
-        random
-            .random_range(0..count)
-            .min(random.random_range(0..count))
-    };
+    let mut choose = |count: usize| rng.random_range(0..count).min(rng.random_range(0..count));
     let rule = choose(40);
     let host = choose(200);
     let user = choose(50);
     let tool = choose(30);
     let item = choose(20_000);
 
-    // The rules have the priorities from error to informational.
+    // Priorities range from error to informational.
     let priority = Priority::ALL[3 + rule % 4];
 
-    // The factors and divisors are arbitrary. They only set how many different values a field has.
+    // The constants are arbitrary and only control each field's cardinality.
     let command = format!(
         "tool-{tool} --user user-{user} --input /var/log/app-{}.log item-{item}",
         item % 900
@@ -227,14 +220,14 @@ fn record(number: u64, received_at: u64, random: &mut StdRng) -> Record {
         ),
     ];
 
-    // As in Falco, the message repeats the values of the fields.
-    let listed: Vec<String> = values
+    // As in Falco, the message repeats the field values.
+    let pairs: Vec<String> = values
         .iter()
         .map(|(name, value)| format!("{}={value}", name.replace('.', "_")))
         .collect();
     let message = format!(
         "Unexpected activity number {rule} was detected in a workload | {}",
-        listed.join(" ")
+        pairs.join(" ")
     );
 
     let mut fields: Vec<_> = values
@@ -253,7 +246,7 @@ fn record(number: u64, received_at: u64, random: &mut StdRng) -> Record {
         processes: Vec::new(),
     };
 
-    // A fifth of the alerts are notified, a fifth are rate-limited, and the others have no route.
+    // Outcomes are 20% notified, 20% rate-limited and 60% unrouted.
     let outcome = match item % 5 {
         0 => AlertOutcome::Notified {
             receivers: Arc::from(["pager".into(), "chat".into()]),

@@ -1,21 +1,21 @@
-//! A cache of the alerts that were read recently. Reading one alert decompresses its whole block,
-//! and the pages of the web UI request the same few alerts of many blocks at each refresh.
+//! A cache of recently read alerts. Reading an alert means decompressing its entire block, and the
+//! web UI requests the same few alerts from many blocks on every refresh.
 
 use rustc_hash::FxHashMap;
 
 use crate::HistoryAlert;
 use crate::record::Key;
 
-/// Limit for the cache, which is emptied when it is full. It holds a few thousand alerts; a page of
-/// the web UI needs up to 600.
+/// The cache is cleared when it exceeds this size. It fits a few thousand alerts; a web UI page
+/// needs up to 600.
 const BYTES_MAX: usize = 8 << 20;
 
-/// A read of more alerts than this from one block bypasses the cache. Decompression costs little
-/// per alert then, and an export would otherwise flush the cache.
+/// Larger reads from a single block bypass the cache. Their decompression cost is already
+/// amortized, and caching them would let an export evict everything else.
 const BLOCK_ALERTS_MAX: usize = 64;
 
-/// Alerts by position. They never change, so nothing is invalidated. Callers must take the
-/// positions from a block, otherwise they could find alerts that the retention has removed.
+/// Alerts by position. Alerts are immutable, so entries are never invalidated. Callers must get
+/// positions from a block, or they might see alerts that retention has deleted.
 #[derive(Debug, Default)]
 pub(crate) struct AlertCache {
     alerts: FxHashMap<Key, HistoryAlert>,
@@ -30,7 +30,7 @@ impl AlertCache {
             .collect()
     }
 
-    /// Adds alerts of one block, and returns how many were evicted.
+    /// Adds alerts from one block and returns the number of evictions.
     pub(crate) fn add(&mut self, alerts: &[HistoryAlert]) -> u64 {
         if alerts.len() > BLOCK_ALERTS_MAX {
             return 0;

@@ -1,43 +1,43 @@
-//! Errors of the history.
+//! History error types.
 
 use std::path::{Path, PathBuf};
 
 use tiercel_disk::DiskError;
 use tiercel_proto::error::Chain;
 
-/// A failed operation on the history.
+/// An error from a history operation.
 #[derive(Debug, thiserror::Error)]
 pub enum HistoryError {
-    /// A file or the directory cannot be read or written.
+    /// A history file or directory couldn't be read or written.
     #[error("failed to access history {}", path.display())]
     File {
         path: PathBuf,
         #[source]
         source: DiskError,
     },
-    /// The history is a database, as development builds wrote it before there were blocks.
+    /// The history uses the database format from development builds that predate blocks.
     #[error(
-        "failed to open history {}: it has format 5 or older, which only development builds wrote, \
-         but this release reads format {expected}; move the file and the directory `history` away \
-         to start without these alerts",
+        "failed to open history {}: found format 5 or older (from a development build), but this \
+         release requires format {expected}; move the file and the `history` directory elsewhere \
+         to start with an empty history",
         path.display()
     )]
     OldFormat { path: PathBuf, expected: u32 },
-    /// The writer thread cannot be started.
+    /// The writer thread failed to start.
     #[error("failed to start history writer")]
     StartWriter {
         #[source]
         source: std::io::Error,
     },
-    /// The database did not return the alerts.
+    /// A database query failed.
     #[error("{message}")]
     Database {
-        /// The failed request.
+        /// A description of the failure.
         message: String,
-        /// Next step.
+        /// A suggested fix.
         hint: &'static str,
     },
-    /// Alerts that are needed may be on a member that does not respond.
+    /// The requested alerts may be on an unreachable member.
     #[error("{reason}")]
     Unavailable { reason: String },
 }
@@ -51,13 +51,13 @@ impl HistoryError {
     }
 }
 
-/// Why the history cannot answer another member's request. The message is sent to that member, so
-/// it includes the causes.
+/// An error handling another member's request. The message includes the cause chain because it is
+/// sent back to that member.
 #[derive(Debug, thiserror::Error)]
 pub enum RespondError {
     #[error("failed to decode request: {0}")]
     Decode(postcard::Error),
-    #[error("it does not store this content")]
+    #[error("content not found on this member")]
     UnknownContent,
     #[error("{}", Chain(.0))]
     Read(HistoryError),

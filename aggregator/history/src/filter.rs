@@ -1,4 +1,4 @@
-//! Selects the alerts of a search.
+//! Search filter evaluation.
 
 use std::sync::Arc;
 
@@ -8,19 +8,19 @@ use tiercel_detection::field::Value;
 use tiercel_detection::search::{Parts, SearchCondition};
 use tiercel_state::Sender;
 
-use super::block::columns::{Column, IncidentStates, PROCESSES, Part, names_of};
+use super::block::columns::{Column, IncidentStates, PROCESSES, Part, required_columns};
 
-/// A filter; all conditions must match.
+/// A search filter. An alert must match every condition.
 #[derive(Debug, Clone, Default)]
 pub struct Filter {
     pub conditions: Vec<SearchCondition>,
-    /// Only alerts that these processes or their descendants have caused.
+    /// Restricts the search to alerts from these processes or their descendants.
     pub processes: Option<ProcessFilter>,
-    /// Needed by conditions that test the status or the assignee of incidents.
+    /// Used by conditions on incident status or assignee.
     pub incidents: Arc<IncidentStates>,
 }
 
-/// Matches alerts of processes of one agent, and of the processes that these started.
+/// Matches alerts from specific processes on one agent, including their descendants.
 #[derive(Debug, Clone)]
 pub struct ProcessFilter {
     pub sender: Sender,
@@ -28,7 +28,7 @@ pub struct ProcessFilter {
 }
 
 impl ProcessFilter {
-    /// Tests a value of the column [`PROCESSES`].
+    /// Tests a value from the [`PROCESSES`] column.
     fn matches(&self, value: &Option<Value<'_>>) -> bool {
         let Some(Value::List(items)) = value else {
             return false;
@@ -36,21 +36,21 @@ impl ProcessFilter {
         let Some((Value::Text(agent), processes)) = items.split_first() else {
             return false;
         };
-        let is_wanted = |process: &[Value<'_>]| {
+        let is_match = |process: &[Value<'_>]| {
             let [Value::Unsigned(pid), Value::Unsigned(started_at)] = process else {
                 return false;
             };
-            self.processes.iter().any(|wanted| {
-                u64::from(wanted.pid) == *pid && wanted.started_near(Timestamp(*started_at))
+            self.processes.iter().any(|target| {
+                u64::from(target.pid) == *pid && target.started_near(Timestamp(*started_at))
             })
         };
-        **agent == *self.sender.name && processes.chunks_exact(2).any(is_wanted)
+        **agent == *self.sender.name && processes.chunks_exact(2).any(is_match)
     }
 }
 
 impl Filter {
-    /// Whether a condition tests the field.
-    pub fn tests(&self, name: &str) -> bool {
+    /// Whether any condition refers to the field.
+    pub fn uses_field(&self, name: &str) -> bool {
         self.conditions
             .iter()
             .flat_map(SearchCondition::fields)
@@ -66,41 +66,46 @@ impl Filter {
     pub(super) fn columns(&self) -> impl Iterator<Item = &str> {
         let fields = self.conditions.iter().flat_map(SearchCondition::fields);
         fields
-            .flat_map(names_of)
+            .flat_map(required_columns)
             .chain(self.processes.iter().map(|_| PROCESSES))
     }
 
-    /// Returns the rows that match the filter, out of `rows`.
+    /// Returns the subset of `rows` that matches the filter.
     pub(super) fn select(&self, part: &Part, mut rows: Vec<u32>) -> Vec<u32> {
         if let Some(processes) = &self.processes {
             retain(&mut rows, &part.column(PROCESSES), |value| {
                 processes.matches(value)
             });
         }
-        self.conditions
-            .iter()
-            .fold(rows, |rows, condition| self.test(part, condition, rows))
+        self.conditions.iter().fold(rows, |rows, condition| {
+            self.select_by_condition(part, condition, rows)
+        })
     }
 
-    /// Returns the rows that match a condition, out of `rows`.
-    fn test(&self, part: &Part, condition: &SearchCondition, mut rows: Vec<u32>) -> Vec<u32> {
+    /// Returns the subset of `rows` that matches `condition`.
+    fn select_by_condition(
+        &self,
+        part: &Part,
+        condition: &SearchCondition,
+        mut rows: Vec<u32>,
+    ) -> Vec<u32> {
         if rows.is_empty() {
             return rows;
         }
 
-        // Subconditions without common fields are tested separately. Together they would have far
-        // more combinations of values to evaluate.
+        // Evaluate subconditions separately if they share no fields. Combined, they would have far
+        // more value combinations.
         match condition.independent_parts() {
             Some(Parts::All(conditions)) => {
-                return conditions
-                    .iter()
-                    .fold(rows, |rows, condition| self.test(part, condition, rows));
+                return conditions.iter().fold(rows, |rows, condition| {
+                    self.select_by_condition(part, condition, rows)
+                });
             }
             Some(Parts::Any(conditions)) => {
                 let mut is_found = vec![false; part.keys.len()];
                 for row in conditions
                     .iter()
-                    .flat_map(|condition| self.test(part, condition, rows.clone()))
+                    .flat_map(|condition| self.select_by_condition(part, condition, rows.clone()))
                 {
                     is_found[row as usize] = true;
                 }
@@ -110,7 +115,7 @@ impl Filter {
             None => {}
         }
 
-        // The condition is evaluated for one example of each combination of values.
+        // Evaluate the condition once per distinct combination of values.
         let columns: Vec<_> = condition
             .fields()
             .iter()
@@ -118,54 +123,54 @@ impl Filter {
             .collect();
         let (groups, example_rows) = group(&columns, &rows);
 
-        // `matches` has the result for each group. The callback provides the value of a field.
         let matches = condition.matches(example_rows.len(), |group, field| {
             columns[field].value(example_rows[group])
         });
 
-        // `groups` has the group of each row, in the order of `rows`.
         let mut groups = groups.into_iter();
         rows.retain(|_| groups.next().is_some_and(|group| matches[group as usize]));
         rows
     }
 }
 
-/// Removes the rows whose value is not accepted. Each different value is tested once.
-fn retain(rows: &mut Vec<u32>, column: &Column<'_>, accepts: impl Fn(&Option<Value<'_>>) -> bool) {
-    let accepted: Vec<bool> = column.values.iter().map(accepts).collect();
-    rows.retain(|row| accepted[column.numbers[*row as usize] as usize]);
+/// Keeps the rows whose value satisfies `predicate`, which is called once per distinct value.
+fn retain(
+    rows: &mut Vec<u32>,
+    column: &Column<'_>,
+    predicate: impl Fn(&Option<Value<'_>>) -> bool,
+) {
+    let accepted: Vec<bool> = column.values.iter().map(predicate).collect();
+    rows.retain(|row| accepted[column.value_ids[*row as usize] as usize]);
 }
 
-/// Groups rows with the same values, so that a condition is evaluated once for each combination.
-/// Returns the group of each row, and one row of each group.
+/// Groups rows that have identical values. Returns each row's group, and an example row for each
+/// group.
 fn group(columns: &[Column<'_>], rows: &[u32]) -> (Vec<u32>, Vec<u32>) {
     const NO_GROUP: u32 = u32::MAX;
 
-    // A column has each different value once in `values`, and in `numbers` the index of the value
-    // of each row.
     let mut groups = vec![0; rows.len()];
     if let [column] = columns {
-        // A single column, the usual case, needs no hash table.
+        // Fast path: a single column (the common case) doesn't need a hash table.
         let mut group_by_value = vec![NO_GROUP; column.values.len()];
         let mut examples = Vec::new();
         for (group, row) in groups.iter_mut().zip(rows) {
-            let known = &mut group_by_value[column.numbers[*row as usize] as usize];
-            if *known == NO_GROUP {
-                *known = u32::try_from(examples.len()).expect("a part has some thousand rows");
+            let slot = &mut group_by_value[column.value_ids[*row as usize] as usize];
+            if *slot == NO_GROUP {
+                *slot = u32::try_from(examples.len()).expect("a part has only a few thousand rows");
                 examples.push(*row);
             }
-            *group = *known;
+            *group = *slot;
         }
         return (groups, examples);
     }
 
-    // Each column splits the groups of the previous columns further.
+    // Each column subdivides the existing groups.
     for column in columns {
-        let mut known = FxHashMap::default();
+        let mut subgroups = FxHashMap::default();
         let mut next = 0_u32;
         for (group, row) in groups.iter_mut().zip(rows) {
-            *group = *known
-                .entry((*group, column.numbers[*row as usize]))
+            *group = *subgroups
+                .entry((*group, column.value_ids[*row as usize]))
                 .or_insert_with(|| {
                     next += 1;
                     next - 1
@@ -173,7 +178,7 @@ fn group(columns: &[Column<'_>], rows: &[u32]) -> (Vec<u32>, Vec<u32>) {
         }
     }
 
-    // Groups are numbered in the order of their first rows.
+    // Groups are numbered in order of first appearance.
     let mut examples = Vec::new();
     for (group, row) in groups.iter().zip(rows) {
         if *group as usize == examples.len() {

@@ -1,25 +1,25 @@
-//! The alert history: stores every accepted alert, limited by age and size, for queries with the
-//! newest alert first.
+//! The alert history: stores every accepted alert, subject to age and size limits, and serves
+//! newest-first queries.
 //!
-//! Each member builds its history from the Raft log, in files of its own. It knows which alerts it
-//! lacks, reports such *gaps* with the results of searches, and copies them from the other members.
+//! Each member builds its own history files from the Raft log. It tracks which alerts it is
+//! missing, reports these *gaps* in search results, and fills them from other members.
 //!
-//! The *activity* of incidents is stored in the same way, in a second set of files.
+//! Incident *activity* is stored the same way, in a second set of files.
 //!
 //! # Main types
 //!
-//! - [`History`] is the handle of a node. The state machine gives it accepted alerts, and a
-//!   [`Writer`] thread stores them.
-//! - [`Backend`] runs a [`Query`] or a count, either on the files of the node or on [`ClickHouse`].
-//! - [`Replica`] fills gaps from the other members, and reads alerts for archives.
-//! - [`Retention`] limits age and size.
+//! - [`History`] is a member's handle to its history. The state machine passes it accepted alerts,
+//!   and a [`Writer`] thread stores them.
+//! - [`Backend`] runs a [`Query`] or an aggregation against the local files or [`ClickHouse`].
+//! - [`Replica`] fills gaps from other members and reads alerts for archives.
+//! - [`Retention`] sets the age and size limits.
 //!
 //! # Where to start reading
 //!
-//! Follow an alert: `queue.rs` takes it from the state machine, `writer.rs` adds it to the
-//! `store.rs`, `block/` encodes some thousand alerts as compressed columns, and `segment.rs` writes
-//! blocks to files. `trim.rs` removes alerts again. Searches begin in `search.rs`, and counts in
-//! `backend/`. `record.rs` has the positions and spans of alerts that all of them use.
+//! Follow an alert: `queue.rs` receives it from the state machine, `writer.rs` adds it to the store
+//! in `store.rs`, `block/` encodes a few thousand alerts at a time as compressed columns, and
+//! `segment.rs` writes blocks to disk. `trim.rs` enforces retention. Searches start in `search.rs`
+//! and aggregations in `backend/`. `record.rs` defines the positions and spans used throughout.
 
 mod backend;
 mod block;
@@ -29,13 +29,13 @@ mod error;
 mod filter;
 mod query;
 mod queue;
+mod quotas;
 mod record;
 mod replica;
 mod retention;
 mod search;
 mod segment;
 mod series;
-mod shares;
 mod store;
 #[cfg(test)]
 mod tests;
@@ -71,35 +71,36 @@ use record::{Row, Span};
 use segment::Segments;
 use store::{Content, Store};
 
-/// Blocks that a backup copies between two reports of its progress.
-const COPIED_BLOCKS_MAX: usize = 1_000;
+/// Number of blocks that a backup copies between progress reports.
+const COPY_BATCH_BLOCKS: usize = 1_000;
 
-/// What a backup of the history or a restored history contains.
+/// A summary of a history backup or restore.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Contents {
+pub struct CopySummary {
     pub alerts: u64,
-    /// Number and period of the alerts that it lacks, although the retention has not removed them.
+    /// The count and time range of any missing alerts, excluding those removed by retention.
     pub missing: Option<String>,
 }
 
-/// Handle to the history of this node. Dropping it writes all queued alerts.
+/// A handle to this member's history. Dropping it flushes all queued alerts.
 #[derive(Debug)]
 pub struct History {
     store: Arc<Store>,
     activity: Arc<Store>,
-    /// The threads that write these two stores.
+    /// One writer thread per store.
     writers: Mutex<Vec<JoinHandle<()>>>,
 }
 
 impl History {
-    /// Opens or creates the history in `data_dir` and starts its writer thread.
+    /// Opens or creates the history in `data_dir` and starts its writer threads.
     ///
-    /// Fails if the files cannot be opened, are in use by another process, or have another format.
+    /// Fails if the files can't be opened, are in use by another process, or have an incompatible
+    /// format.
     pub fn open(data_dir: &Path, retention: Retention) -> Result<Self, HistoryError> {
         let (history, writer) = Self::open_idle(data_dir, retention)?;
         let activity_writer = Writer {
             store: Arc::clone(&history.activity),
-            logged_at: None,
+            eviction_logged_at: None,
         };
 
         for (name, writer) in [
@@ -116,8 +117,8 @@ impl History {
         Ok(history)
     }
 
-    /// Opens the history without a writer thread. The test calls [`Writer::catch_up`], which writes
-    /// only the alerts.
+    /// Opens the history without writer threads. Tests call [`Writer::catch_up`] instead, which
+    /// writes alerts but not activity.
     pub fn open_idle(
         data_dir: &Path,
         retention: Retention,
@@ -125,7 +126,7 @@ impl History {
         let store = Arc::new(Store::open(data_dir, retention)?);
         let writer = Writer {
             store: Arc::clone(&store),
-            logged_at: None,
+            eviction_logged_at: None,
         };
         Ok((
             Self {
@@ -137,20 +138,20 @@ impl History {
         ))
     }
 
-    /// Prepares the history in `data_dir` for a new log whose clock begins at `now`.
+    /// Prepares the history in `data_dir` for a new Raft log whose clock starts at `now`.
     ///
-    /// Segments with alerts from after `now`, which a wrong clock can leave, are set aside. Alerts
-    /// are ordered by time, so the alerts of the new log would otherwise look as if they were
-    /// stored.
+    /// A bad clock can leave segments with future-dated alerts. Alerts are ordered by time, so the
+    /// new log's alerts would appear to be stored already. To prevent this, those segments are
+    /// renamed and no longer read.
     pub fn prepare_for_new_log(
         data_dir: &Path,
         retention: Retention,
         now: UnixMillis,
     ) -> Result<(), HistoryError> {
         for content in Content::ALL {
-            if content.open(data_dir, retention)?.set_aside_after(now)? {
-                // The file with the metric series stores the position of the last counted alert, which
-                // would be in the future too.
+            if content.open(data_dir, retention)?.exclude_after(now)? {
+                // The metric series file records the last counted alert's position, which is also
+                // in the future.
                 drop(std::fs::remove_file(
                     content.directory(data_dir).join(series::FILE_NAME),
                 ));
@@ -159,9 +160,8 @@ impl History {
         Ok(())
     }
 
-    /// Changes the time of arrival to `now` for each alert in `data_dir` that arrived later than
-    /// `now`. This is needed when the cluster's clock is set back. No node may be using the
-    /// history.
+    /// Clamps the arrival time of every alert in `data_dir` to `now` after the cluster's clock is
+    /// set back. The history must not be in use.
     pub fn set_clock_back(
         data_dir: &Path,
         retention: Retention,
@@ -169,8 +169,8 @@ impl History {
     ) -> Result<(), HistoryError> {
         for content in Content::ALL {
             if content.open(data_dir, retention)?.set_clock_back(now)? {
-                // The file with the metric series is removed, because it stores the position of the
-                // last counted alert, and the time in that position may have just changed.
+                // The metric series file records the last counted alert's position, whose timestamp
+                // may have just changed.
                 drop(std::fs::remove_file(
                     content.directory(data_dir).join(series::FILE_NAME),
                 ));
@@ -179,48 +179,54 @@ impl History {
         Ok(())
     }
 
-    /// Sets the time by which the age of alerts is judged. The history reads no clock, because a
-    /// wrong one would delete all alerts. Until the first call, no alert is too old.
+    /// Sets the current time for retention. The history never reads the system clock because a bad
+    /// clock could delete every alert. No alerts expire before the first call.
     pub fn set_time(&self, now: UnixMillis) {
         *self.store.time.lock() = now;
         *self.activity.time.lock() = now;
     }
 
-    /// Makes `directory` a copy of the history: adds the alerts that are missing or damaged there,
-    /// and applies the retention. Files are replaced and never changed, so they may be hard links
-    /// into an earlier backup. Calls `progress` every few hundred megabytes. The activity
-    /// goes into the subdirectory [`ACTIVITY_DIRECTORY`], and the result does not count it.
-    pub fn back_up(&self, directory: &Path, progress: impl Fn()) -> Result<Contents, HistoryError> {
+    /// Incrementally backs up the history to `directory`: copies any alerts that are missing or
+    /// corrupt there, then applies retention.
+    ///
+    /// Files are replaced rather than modified, so they can be hard links to an earlier backup.
+    /// Calls `progress` every few hundred megabytes. Activity is copied to the
+    /// [`ACTIVITY_DIRECTORY`] subdirectory and isn't counted in the result.
+    pub fn back_up(
+        &self,
+        directory: &Path,
+        progress: impl Fn(),
+    ) -> Result<CopySummary, HistoryError> {
         let latest = self.store.queue.latest();
         // If the writer is stalled, the result reports the queued alerts as missing.
         self.store.queue.flush();
 
         let target = Segments::open(directory, self.store.segments.retention)?;
         let now = self.store.time();
-        let contents = copy(&self.store.blocks(), latest, &target, now, &progress)?;
+        let summary = copy(&self.store.blocks(), latest, &target, now, &progress)?;
 
         let activity = self.activity.blocks();
         if activity.iter().any(|block| block.summary.rows > 0) {
             let target = Content::Activity.open(directory, self.store.segments.retention)?;
             copy(&activity, ArchiveCursor::default(), &target, now, &progress)?;
         }
-        Ok(contents)
+        Ok(summary)
     }
 
-    /// Adds the alerts of the backup in `directory` to the history in `data_dir`. `latest` is the
-    /// position of the restored state. The alerts are restored whatever their age is by now.
+    /// Restores the backup in `directory` to the history in `data_dir`, regardless of how old its
+    /// alerts are now. `latest` is the restored state's position.
     pub fn restore(
         directory: &Path,
         latest: ArchiveCursor,
         data_dir: &Path,
         retention: Retention,
-    ) -> Result<Contents, HistoryError> {
+    ) -> Result<CopySummary, HistoryError> {
         let backup = Segments::open(directory, retention)?;
         let blocks = backup.blocks();
         let backed_up_at = blocks.last().map(|last| last.span().through.received_at);
         let now = latest.received_at.min(backed_up_at.unwrap_or_default());
 
-        // Opening a directory creates it, and a backup is never changed.
+        // Opening a missing directory would create it, and the backup must not be modified.
         if Content::Activity.directory(directory).is_dir() {
             let activity = Content::Activity.open(directory, retention)?.blocks();
             let target = Content::Activity.open(data_dir, retention)?;
@@ -231,14 +237,14 @@ impl History {
         copy(&blocks, latest, &target, now, || {})
     }
 
-    /// Counts the alerts in `data_dir` that are older than the retention time at `now`. No node may
-    /// be using the history.
+    /// Counts the alerts in `data_dir` that have expired as of `now`. The history must not be in
+    /// use.
     pub fn count_expired(
         data_dir: &Path,
         retention: Retention,
         now: UnixMillis,
     ) -> Result<usize, HistoryError> {
-        let oldest_kept = retention.oldest_kept(now);
+        let oldest_kept = retention.cutoff(now);
         let mut count = 0;
         for block in Content::Alerts.open(data_dir, retention)?.blocks() {
             let cursors = block.read(|reader| reader.cursors())?.unwrap_or_default();
@@ -247,13 +253,13 @@ impl History {
         Ok(count)
     }
 
-    /// Returns whether the writer works but is far behind, so that the state machine would soon
-    /// wait for it.
+    /// Returns whether the writer is running but so far behind that it will soon block the state
+    /// machine.
     pub fn is_congested(&self) -> bool {
         self.store.queue.exceeds(CONGESTED_BYTES)
     }
 
-    /// Returns the files of this node, for searches.
+    /// Returns a search backend for this member's local files.
     pub fn backend(&self) -> Arc<dyn Backend> {
         self.store.clone()
     }
@@ -265,13 +271,13 @@ impl History {
         }
     }
 
-    /// Returns the activity of incidents, for searches. Each of its "alerts" is one message of an agent;
-    /// see [`tiercel_proto::journal`].
+    /// Returns a search backend for incident activity. Each "alert" in it is one agent message; see
+    /// [`tiercel_proto::journal`].
     pub fn activity(&self) -> Arc<dyn Backend> {
         self.activity.clone()
     }
 
-    /// Returns whether the retention may have removed activity in the period of a query.
+    /// Returns whether retention may have removed activity from the query's time range.
     pub fn has_removed_activity(&self, query: &Query) -> bool {
         self.activity.blocks().iter().any(|block| {
             let Span { after, through } = block.span();
@@ -287,14 +293,13 @@ impl History {
         }
     }
 
-    /// Returns why the activity cannot be written, until it can be again.
+    /// Returns the error that is currently preventing activity writes, if any.
     pub fn activity_write_error(&self) -> Option<String> {
         let (_, write_error) = self.activity.queue.status();
         write_error
     }
 
-    /// Responds to the [`Replica`] of another member. Reads from disk, so call it where blocking is
-    /// permitted.
+    /// Handles a request from another member's [`Replica`]. Blocks on disk I/O.
     pub fn respond(&self, request: &[u8]) -> Result<Bytes, RespondError> {
         replica::respond(&[&self.store, &self.activity], request)
     }
@@ -304,8 +309,8 @@ impl History {
         self.store.stats.lock().totals.head
     }
 
-    /// Returns the number of alerts by the labels of Falco's exporters. Alerts copied from other
-    /// members are not counted.
+    /// Returns alert counts, keyed by the labels that Falco's exporters use. Alerts copied from
+    /// other members aren't counted.
     pub fn series(&self) -> Vec<(SeriesLabels, SeriesCount)> {
         let mut series = Vec::from_iter(self.store.series.lock().counts.clone());
         series.sort_unstable_by(|(left, _), (right, _)| left.cmp(right));
@@ -321,7 +326,7 @@ impl History {
         stats
     }
 
-    /// Writes all queued alerts and stops the writer thread. Later alerts are dropped.
+    /// Flushes all queued alerts and stops the writer threads. Subsequent alerts are dropped.
     pub fn close(&self) {
         self.store.queue.close();
         self.activity.queue.close();
@@ -338,8 +343,8 @@ impl AlertSink for History {
         self.store.queue.push(rows(log_index, records));
     }
 
-    /// Queues activity for its writer. The state machine never waits for this queue: if it is full,
-    /// the activity is skipped and becomes a gap, which is later filled from the other members.
+    /// Queues activity without ever blocking the state machine. If the queue is full, the activity
+    /// is skipped, leaving a gap that is later filled from other members.
     fn record_activity(&self, log_index: u64, records: Vec<Record>) {
         let queue = &self.activity.queue;
         if !queue.exceeds(QUEUED_BYTES_MAX) {
@@ -361,12 +366,11 @@ impl AlertSink for History {
         self.store.queue.exceeds(QUEUED_BYTES_MAX)
     }
 
-    /// Called before a Raft snapshot. If the alerts cannot be written, the snapshot must wait, so
-    /// that a restart still finds them in the log. Once the queue drops alerts, the snapshot may
-    /// proceed, because the log would otherwise grow forever.
+    /// Called before a Raft snapshot. If alerts can't be written, the snapshot must wait so that
+    /// they can still be replayed from the log after a restart. Once the queue starts dropping
+    /// alerts, the snapshot proceeds anyway to keep the log from growing without bound.
     fn flush(&self) -> bool {
-        // The activity is flushed too, but the result is ignored: a failure to write activity must
-        // not delay the snapshot.
+        // Flush activity on a best-effort basis. A failure must not delay the snapshot.
         let has_writers = !self.writers.lock().is_empty();
         if has_writers {
             self.activity.queue.flush();
@@ -378,7 +382,8 @@ impl AlertSink for History {
         let is_overflowing = self.store.queue.is_overflowing();
         if is_overflowing {
             tracing::warn!(
-                "history is not written, but the snapshot cannot wait: a restart loses its newest alerts"
+                "failed to flush history, but the snapshot cannot wait; a restart will lose the \
+                 newest alerts"
             );
         }
         is_overflowing
@@ -404,32 +409,32 @@ fn rows(log_index: u64, records: Vec<Record>) -> impl Iterator<Item = Row> {
     numbered.map(move |(offset, record)| Row::new(log_index, offset, record))
 }
 
-/// Copies blocks into other segments, and applies the retention at the time `now`. The result reports
-/// the alerts up to `latest` that the segments still lack.
+/// Copies blocks into `segments` and applies retention as of `now`. The result reports any alerts
+/// up to `latest` that are still missing.
 fn copy(
     blocks: &[Arc<block::Block>],
     latest: ArchiveCursor,
     segments: &Segments,
     now: UnixMillis,
     progress: impl Fn(),
-) -> Result<Contents, HistoryError> {
-    // Reading a damaged block turns it into a gap, which the copy then fills.
+) -> Result<CopySummary, HistoryError> {
+    // Reading a corrupt block turns it into a gap, which the copy then fills.
     for block in segments.blocks() {
         block.read(|reader| reader.verify())?;
         progress();
     }
 
-    for blocks in blocks.chunks(COPIED_BLOCKS_MAX) {
+    for blocks in blocks.chunks(COPY_BATCH_BLOCKS) {
         segments.insert(blocks, &[])?;
         progress();
     }
 
-    // The retention applies to the copy too. No other files count towards its size.
+    // Retention also applies to the copy, but no other files count toward its size.
     let other_bytes = 0;
     segments.trim(now, other_bytes)?;
 
-    // A span is the range of alerts that a block covers. Gaps are found only between spans, so an
-    // empty span at `latest` makes the alerts after the last block a gap too.
+    // Gaps are only detected between spans, so add an empty span at `latest` to catch alerts
+    // missing after the last block.
     let blocks = segments.blocks();
     let is_behind = blocks
         .last()
@@ -441,7 +446,7 @@ fn copy(
             .chain(is_behind.then_some(Span::at(latest))),
         now,
     );
-    Ok(Contents {
+    Ok(CopySummary {
         alerts: blocks.iter().map(|block| block.summary.rows).sum(),
         missing: Span::describe(&gaps),
     })

@@ -8,7 +8,7 @@ use tiercel_state::UnixMillis;
 use super::record::Key;
 use super::{Cursor, Filter, HistoryAlert};
 
-/// A query of the history.
+/// A history query.
 #[derive(Debug, Clone, Default)]
 pub struct Query {
     /// Which alerts to return.
@@ -17,50 +17,50 @@ pub struct Query {
     pub since: Option<UnixMillis>,
     /// Only alerts received before this time.
     pub until: Option<UnixMillis>,
-    /// Only alerts newer than this position, usually `head` of an earlier response.
+    /// Only alerts newer than this position, usually the `head` from an earlier response.
     pub after: Option<Cursor>,
-    /// Only alerts older than this position, usually `next_cursor` of the previous page.
+    /// Only alerts older than this position, usually the previous page's `next_cursor`.
     pub cursor: Option<Cursor>,
-    /// Whether a page begins with the oldest alert. Its `next_cursor` is then `after` of the next
-    /// query.
+    /// Whether to return the oldest alerts first. If set, pass each page's `next_cursor` as `after`
+    /// in the next query.
     pub is_oldest_first: bool,
     /// Maximum number of alerts.
     pub limit: usize,
-    /// Stops the search when the client is gone.
-    pub cancelled: Arc<AtomicBool>,
+    /// Set when the client disconnects, to stop the search.
+    pub canceled: Arc<AtomicBool>,
 }
 
-/// A page of results, in the order of the query.
+/// A page of results, in query order.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Page {
     pub alerts: Vec<HistoryAlert>,
-    /// Cursor for the next page; absent at the end. A page can be short or empty and still have
-    /// one, because the time of one query is limited.
+    /// The cursor for the next page, or `None` on the last page. Queries have a time budget, so
+    /// even a short or empty page can have a cursor.
     pub next_cursor: Option<Cursor>,
-    /// Position of the newest alert, whether it matches or not. A client polls for alerts after it.
+    /// The position of the newest alert, matching or not. Clients poll for new alerts from here.
     pub head: Option<Cursor>,
-    /// Which alerts of the searched period were not available.
+    /// Describes any alerts in the time range that were unavailable.
     pub missing: Option<String>,
 }
 
 impl Query {
-    /// Returns the indexes of the positions that are within the query. `keys` is in ascending
+    /// Returns the indexes of the keys in the query's range. `keys` must be sorted in ascending
     /// order.
     pub(super) fn rows_within(&self, keys: &[Key]) -> Vec<u32> {
         let start = keys.partition_point(|key| self.is_before(Cursor::from_key(*key)));
         let end = keys.partition_point(|key| !self.is_after(Cursor::from_key(*key)));
-        let [start, end] =
-            [start, end].map(|row| u32::try_from(row).expect("a block has some thousand rows"));
+        let [start, end] = [start, end]
+            .map(|row| u32::try_from(row).expect("a block has only a few thousand rows"));
         (start..end).collect()
     }
 
-    /// Whether this position and all later ones are outside of the query.
+    /// Whether `cursor` is past the end of the query's range.
     pub(super) fn is_after(&self, cursor: Cursor) -> bool {
         self.until.is_some_and(|until| cursor.received_at >= until)
             || self.cursor.is_some_and(|end| cursor >= end)
     }
 
-    /// Whether this position and all earlier ones are outside of the query.
+    /// Whether `cursor` is before the start of the query's range.
     pub(super) fn is_before(&self, cursor: Cursor) -> bool {
         self.after.is_some_and(|after| cursor <= after)
             || self.since.is_some_and(|since| cursor.received_at < since)

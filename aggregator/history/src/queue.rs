@@ -1,8 +1,9 @@
 //! The bounded queue between the state machine and the history writer.
 //!
-//! While the writer works, nothing is dropped: the state machine waits, and the log keeps the
-//! entries. A writer whose disk has failed must not stop the cluster, so a full queue then drops
-//! alerts. They are a gap, which other members fill.
+//! As long as the writer makes progress, a full queue applies backpressure: the state machine
+//! waits, and entries remain in the log. A failed disk must not halt the cluster, though, so a full
+//! queue drops alerts if the writer has stalled. The resulting gap is backfilled from other
+//! members.
 
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
@@ -11,18 +12,18 @@ use tiercel_state::ArchiveCursor;
 
 use crate::record::Row;
 
-/// Limit for the memory of the queued alerts. The writer can hold as much again while it works.
+/// The memory limit for queued alerts. The writer's current batch can use the same amount on top of
+/// this.
 pub(crate) const QUEUED_BYTES_MAX: usize = 32 << 20;
 
-/// From this size on the writer does not pause, and a leader holds back alerts that are not
-/// critical.
+/// At this size, the writer skips its batching delay and the leader holds back noncritical alerts.
 pub(crate) const CONGESTED_BYTES: usize = QUEUED_BYTES_MAX / 2;
 
-/// A writer without progress for this long has a failed disk.
-pub(crate) const STALL_MAX: Duration = Duration::from_secs(10);
+/// If the writer makes no progress for this long, its disk is assumed to have failed.
+pub(crate) const STALL_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// How long a search waits for queued alerts. The writer needs that long only if its disk is slow,
-/// and a slightly stale result is then more useful than none.
+/// How long a search waits for queued alerts. This only expires if the disk is slow, in which case
+/// a slightly stale result is better than none.
 const SEARCH_WAIT_MAX: Duration = Duration::from_secs(1);
 
 #[derive(Debug)]
@@ -38,30 +39,29 @@ pub(crate) struct Queue {
 struct QueueState {
     rows: Vec<Row>,
     bytes: usize,
-    /// The position up to which the state machine has applied alerts.
+    /// The last position that the state machine applied.
     latest: ArchiveCursor,
-    /// The position up to which searches find alerts.
+    /// The last position that is visible to searches.
     searchable: ArchiveCursor,
     /// The latest position that a search has waited for.
     awaited: ArchiveCursor,
-    /// What the state machine has requested of the writer.
+    /// Requests from the state machine to the writer.
     requested: Requests,
-    /// How many of these requests the writer has handled.
-    done: Requests,
-    /// Why writes fail, until they succeed again.
+    completed: Requests,
+    /// The last write error. Cleared by a successful write.
     write_error: Option<String>,
     is_closed: bool,
 }
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 struct Requests {
-    /// How often alerts were left out, so that the writer must leave a gap.
+    /// The number of times alerts were skipped, leaving a gap for the writer to record.
     skips: u64,
-    /// How often a flush to disk was requested.
+    /// The number of flush requests.
     flushes: u64,
 }
 
-/// What the writer has to do.
+/// A batch of work for the writer.
 #[derive(Debug)]
 pub(crate) struct Work {
     pub(crate) rows: Vec<Row>,
@@ -72,7 +72,7 @@ pub(crate) struct Work {
 }
 
 impl Queue {
-    /// Creates the queue for the alerts after `latest`.
+    /// Creates a queue that starts after `latest`.
     pub(crate) fn new(
         latest: ArchiveCursor,
         progress_at: Arc<parking_lot::Mutex<Instant>>,
@@ -88,7 +88,8 @@ impl Queue {
         }
     }
 
-    /// Adds the alerts of a log entry, unless the history already has them, as after a restart.
+    /// Queues a log entry's alerts, skipping any that the history already has (after a restart, for
+    /// example).
     pub(crate) fn push(&self, rows: impl Iterator<Item = Row>) {
         let mut state = self.lock();
         let is_dropping = state.is_closed || self.overflows(&state);
@@ -110,7 +111,7 @@ impl Queue {
         }
     }
 
-    /// Continues after this position. Alerts up to there that were not pushed become a gap.
+    /// Advances to `latest`. Any alerts up to that position that weren't pushed become a gap.
     pub(crate) fn skip_to(&self, latest: ArchiveCursor) {
         let mut state = self.lock();
         if latest > state.latest {
@@ -120,25 +121,25 @@ impl Queue {
         }
     }
 
-    /// Returns the latest position if the writer is stalled or has not yet recorded a gap. Searches
-    /// then cannot expect to see the alerts up to that position soon.
-    pub(crate) fn out_of_reach(&self) -> Option<ArchiveCursor> {
+    /// Returns the latest position if the writer is stalled or has a gap to record. In that case,
+    /// alerts up to this position may not become searchable soon.
+    pub(crate) fn unavailable_through(&self) -> Option<ArchiveCursor> {
         let state = self.lock();
-        (state.requested.skips > state.done.skips || self.is_stalled(&state))
+        (state.requested.skips > state.completed.skips || self.is_stalled(&state))
             .then_some(state.latest)
     }
 
-    /// Returns the next work for the writer. First waits for `pause` to collect a larger batch, and
-    /// then up to `timeout` if the queue is still empty. Urgent work ends both waits.
-    pub(crate) fn take(&self, pause: Duration, timeout: Duration) -> Work {
+    /// Returns the writer's next batch. Waits for `batch_delay` to let alerts accumulate, then for
+    /// up to `timeout` if the queue is still empty. Urgent work interrupts either wait.
+    pub(crate) fn take(&self, batch_delay: Duration, timeout: Duration) -> Work {
         let is_urgent = |state: &QueueState| {
             state.is_closed
-                || state.requested != state.done
+                || state.requested != state.completed
                 || state.awaited > state.searchable
                 || state.bytes >= CONGESTED_BYTES
         };
         let mut state = self.lock();
-        state = self.wait(state, pause, is_urgent);
+        state = self.wait(state, batch_delay, is_urgent);
         state = self.wait(state, timeout, |state| {
             is_urgent(state) || !state.rows.is_empty()
         });
@@ -148,7 +149,7 @@ impl Queue {
         let latest = state.latest;
         let requests = state.requested;
         let is_last = state.is_closed;
-        let must_flush = is_last || requests.flushes > state.done.flushes;
+        let must_flush = is_last || requests.flushes > state.completed.flushes;
         Work {
             rows: std::mem::take(&mut state.rows),
             latest,
@@ -158,7 +159,7 @@ impl Queue {
         }
     }
 
-    /// Reports that the writer has done this work, and wakes the threads that wait for it.
+    /// Marks `work` as complete and wakes any waiting threads.
     pub(crate) fn finish(&self, work: &Work) {
         let flushes = if work.is_last {
             u64::MAX
@@ -167,7 +168,7 @@ impl Queue {
         };
         let mut state = self.lock();
         state.searchable = work.latest;
-        state.done = Requests {
+        state.completed = Requests {
             flushes,
             ..work.requests
         };
@@ -178,37 +179,37 @@ impl Queue {
     /// a congested or stalled writer, so that a flood can't slow down every search.
     pub(crate) fn wait_until_searchable(&self) {
         let mut state = self.lock();
-        let goal = state.latest;
-        if state.searchable >= goal || state.bytes >= CONGESTED_BYTES || self.is_stalled(&state) {
+        let target = state.latest;
+        if state.searchable >= target || state.bytes >= CONGESTED_BYTES || self.is_stalled(&state) {
             return;
         }
 
-        state.awaited = goal;
+        state.awaited = target;
         self.changed.notify_all();
-        drop(self.wait(state, SEARCH_WAIT_MAX, |state| state.searchable >= goal));
+        drop(self.wait(state, SEARCH_WAIT_MAX, |state| state.searchable >= target));
     }
 
-    /// Waits until all alerts that were added before are on disk. Returns false if the writer has
+    /// Blocks until all previously queued alerts are on disk. Returns `false` if the writer has
     /// stalled.
     pub(crate) fn flush(&self) -> bool {
         let mut state = self.lock();
         state.requested.flushes += 1;
-        let goal = state.requested.flushes;
+        let target = state.requested.flushes;
         self.changed.notify_all();
         loop {
             state = self.wait(state, Duration::from_secs(1), |state| {
-                state.done.flushes >= goal
+                state.completed.flushes >= target
             });
-            let is_done = state.done.flushes >= goal;
+            let is_done = state.completed.flushes >= target;
             if is_done || self.is_stalled(&state) {
-                // When the node stops, the writer also reports failed writes as done.
+                // During shutdown, the writer marks work as complete even if the write failed.
                 let has_failed = state.is_closed && state.write_error.is_some();
                 return is_done && !has_failed;
             }
         }
     }
 
-    /// Whether further alerts are dropped.
+    /// Whether new alerts are being dropped.
     pub(crate) fn is_overflowing(&self) -> bool {
         self.overflows(&self.lock())
     }
@@ -223,12 +224,12 @@ impl Queue {
         self.lock().latest
     }
 
-    /// Sets the result of the last write, and returns whether it has changed.
+    /// Records the result of the last write and returns whether it changed.
     pub(crate) fn set_write_error(&self, error: Option<String>) -> bool {
         std::mem::replace(&mut self.lock().write_error, error.clone()) != error
     }
 
-    /// Returns the number of queued alerts, and why writes fail.
+    /// Returns the number of queued alerts and the current write error, if any.
     pub(crate) fn status(&self) -> (usize, Option<String>) {
         let state = self.lock();
         (state.rows.len(), state.write_error.clone())
@@ -249,17 +250,17 @@ impl Queue {
     }
 
     fn is_stalled(&self, state: &QueueState) -> bool {
-        state.write_error.is_some() || self.progress_at.lock().elapsed() > STALL_MAX
+        state.write_error.is_some() || self.progress_at.lock().elapsed() > STALL_TIMEOUT
     }
 
-    /// Waits until `is_over` returns true, or for at most `timeout`.
+    /// Blocks until `is_ready` returns `true` or `timeout` elapses.
     fn wait<'a>(
         &self,
         state: MutexGuard<'a, QueueState>,
         timeout: Duration,
-        is_over: impl Fn(&QueueState) -> bool,
+        is_ready: impl Fn(&QueueState) -> bool,
     ) -> MutexGuard<'a, QueueState> {
-        let must_wait = |state: &mut QueueState| !timeout.is_zero() && !is_over(state);
+        let must_wait = |state: &mut QueueState| !timeout.is_zero() && !is_ready(state);
         let result = self.changed.wait_timeout_while(state, timeout, must_wait);
         result.unwrap_or_else(PoisonError::into_inner).0
     }

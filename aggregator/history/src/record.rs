@@ -1,4 +1,4 @@
-//! Alerts in the history and their position in the log.
+//! Stored alerts and their log positions.
 
 use std::fmt;
 use std::str::FromStr;
@@ -13,7 +13,7 @@ use tiercel_state::{
 };
 use uuid::Uuid;
 
-/// Position of an alert in the Raft log; the same on every member.
+/// An alert's position in the Raft log, which is the same on every member.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Position {
     /// Index of the log entry that contains the alert.
@@ -22,7 +22,7 @@ pub struct Position {
     pub offset: u32,
 }
 
-/// An accepted alert on its way into a block.
+/// An accepted alert waiting to be written to a block.
 #[derive(Debug, Clone)]
 pub(crate) struct Row {
     pub(crate) cursor: ArchiveCursor,
@@ -39,7 +39,7 @@ pub(crate) struct Row {
 }
 
 impl Row {
-    /// Converts an accepted alert. `offset` is its index among the alerts of the log entry.
+    /// Converts an accepted alert. `offset` is its index within the log entry.
     pub(crate) fn new(log_index: u64, offset: u32, record: Record) -> Self {
         let Record {
             id: alert_id,
@@ -71,8 +71,8 @@ impl Row {
         }
     }
 
-    /// Encodes an alert again that was read from a block, so that it can be added to another one.
-    pub(crate) fn of_alert(cursor: ArchiveCursor, alert: ArchiveAlert) -> Self {
+    /// Re-encodes an alert from one block so that it can be added to another.
+    pub(crate) fn from_alert(cursor: ArchiveCursor, alert: ArchiveAlert) -> Self {
         let ArchiveAlert {
             alert_id,
             fingerprint,
@@ -102,12 +102,12 @@ impl Row {
         }
     }
 
-    /// Bytes before compression.
+    /// Returns the uncompressed size in bytes.
     pub(crate) fn size(&self) -> usize {
         self.body.len() + self.processes.len()
     }
 
-    /// Returns a position between the previous alert of the cluster and this one.
+    /// Returns a position between this alert and the previous one.
     pub(crate) fn before(&self) -> ArchiveCursor {
         let ArchiveCursor {
             received_at,
@@ -116,7 +116,7 @@ impl Row {
             number,
         } = self.cursor;
 
-        // Before the first alert of a log entry comes the highest offset of the previous entry.
+        // If this is the entry's first alert, use the previous entry's maximum offset.
         let log_index = log_index.saturating_sub(u64::from(offset == 0));
         ArchiveCursor {
             received_at,
@@ -127,9 +127,9 @@ impl Row {
     }
 }
 
-/// The alerts after one position, up to and including another.
+/// The alerts in the half-open range `(after, through]`.
 ///
-/// A position can also lie between two alerts. It then has the number of the alert before it.
+/// A position can fall between two alerts, in which case it has the earlier alert's number.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) struct Span {
     pub(crate) after: ArchiveCursor,
@@ -160,10 +160,10 @@ impl Span {
         }
     }
 
-    /// Returns the gaps before and between these spans, oldest first. A gap has alerts if the
-    /// numbers of its ends differ. They can also decrease, in a cluster that was restored from a
-    /// backup.
-    pub(crate) fn between(mut spans: Vec<Self>) -> Vec<Self> {
+    /// Returns the gaps before and between `spans`, oldest first. A gap contains alerts if its
+    /// endpoints have different alert numbers. Note that numbers can go backward after a restore
+    /// from backup.
+    pub(crate) fn gaps_between(mut spans: Vec<Self>) -> Vec<Self> {
         spans.sort_unstable();
 
         let mut gaps = Vec::new();
@@ -178,7 +178,7 @@ impl Span {
         gaps
     }
 
-    /// Number of alerts that the cluster has accepted in the span.
+    /// Returns the number of alerts that the cluster accepted in this span.
     pub(crate) fn alerts(self) -> u64 {
         self.through.number.saturating_sub(self.after.number)
     }
@@ -191,14 +191,14 @@ impl Span {
         self.after < other.through && other.after < self.through
     }
 
-    /// Describes spans in ascending order, for example as "300 alerts received between … and …".
-    /// Returns `None` if there are no spans.
+    /// Summarizes sorted spans, as in "300 alerts received between … and …". Returns `None` if
+    /// `spans` is empty.
     pub(crate) fn describe(spans: &[Self]) -> Option<String> {
         let from = spans.first()?.after.received_at;
         let until = rfc3339(spans.last()?.through.received_at);
         let alerts: u64 = spans.iter().map(|span| span.alerts()).sum();
         Some(match from {
-            UnixMillis(0) => format!("up to {alerts} alerts received until {until}"),
+            UnixMillis(0) => format!("up to {alerts} alerts received through {until}"),
             from => format!(
                 "{alerts} alerts received between {} and {until}",
                 rfc3339(from)
@@ -207,8 +207,8 @@ impl Span {
     }
 }
 
-/// Position of an alert in the history, in order of time; the same on every member. Clients send it
-/// back to get the next page.
+/// An alert's position in the history. Cursors sort chronologically and are the same on every
+/// member. Clients use them for pagination.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Cursor {
     /// When the leader received the alert.
@@ -217,7 +217,7 @@ pub struct Cursor {
     pub position: Position,
 }
 
-/// A [`Cursor`] as plain numbers: time of arrival, log index and offset.
+/// A [`Cursor`] as a tuple of arrival time, log index and offset.
 pub(crate) type Key = (u64, u64, u32);
 
 impl Cursor {
@@ -250,9 +250,9 @@ impl fmt::Display for Cursor {
     }
 }
 
-/// The text is not a cursor.
+/// An error parsing a [`Cursor`].
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("invalid cursor `{0}`; use `next_cursor` or `head` of an earlier response")]
+#[error("invalid cursor `{0}`; use `next_cursor` or `head` from an earlier response")]
 pub struct ParseCursorError(String);
 
 impl FromStr for Cursor {
@@ -280,23 +280,23 @@ pub struct HistoryAlert {
     /// Position in the history.
     pub cursor: Cursor,
     pub fingerprint: Fingerprint,
-    /// The incident of the alert. A silenced alert has none.
+    /// The incident that the alert belongs to, or `None` for a silenced alert.
     pub incident: Option<AlertId>,
     /// Who sent the alert.
     pub sender: Sender,
-    /// Number of alerts of the finding in its deduplication window, including this one.
+    /// The finding's alert count in its deduplication window, including this alert.
     pub seen: u64,
     pub outcome: AlertOutcome,
     pub rule: String,
     pub priority: Priority,
-    /// The process that caused the event, and the ones that started it, parent first.
+    /// The process that caused the event, followed by its ancestors (parent first).
     pub processes: Vec<ProcessSummary>,
     /// The alert in Falco's JSON format.
     pub alert_json: String,
 }
 
 impl HistoryAlert {
-    /// Converts the alert for an archive. Returns `None` if its JSON is damaged.
+    /// Converts the alert for archiving. Returns `None` if its JSON is corrupt.
     pub fn into_archive_alert(self) -> Option<ArchiveAlert> {
         let alert = Alert::from_falco_json(&self.alert_json).ok()?;
         Some(ArchiveAlert {
@@ -358,7 +358,7 @@ pub(crate) enum StoredOutcome<'a> {
 }
 
 impl<'a> StoredOutcome<'a> {
-    pub(crate) fn of(outcome: &'a AlertOutcome) -> Self {
+    pub(crate) fn from_outcome(outcome: &'a AlertOutcome) -> Self {
         match outcome {
             AlertOutcome::Notified { receivers } => {
                 Self::Notified(receivers.iter().map(AsRef::as_ref).collect())

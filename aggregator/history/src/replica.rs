@@ -1,8 +1,7 @@
-//! The history as one of several copies: it fills its gaps from the other members, and compares
-//! itself with them.
+//! History replication: backfills gaps from other members and checks that their histories agree.
 //!
-//! All members store the same alerts at the same positions. But they divide them into blocks
-//! differently, and their retention removes different alerts.
+//! All members store the same alerts at the same positions, but block boundaries differ, and each
+//! member applies retention independently.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -20,43 +19,43 @@ use crate::record::{HistoryAlert, Span};
 use crate::store::{Content, Store};
 use crate::{Backend as _, Filter, HistoryError, RespondError};
 
-/// Limit for a response with more than one block.
-const RESPONSE_BYTES: u64 = 4 << 20;
+/// The size limit for a multi-block response.
+const RESPONSE_BYTES_MAX: u64 = 4 << 20;
 
-/// Limit for encoded alerts in one page for an archive, in bytes.
+/// The size limit for the encoded alerts in an archive page.
 const ARCHIVE_PAGE_BYTES_MAX: usize = 2 << 20;
-/// The bytes per alert that a page may have if that exceeds [`ARCHIVE_PAGE_BYTES_MAX`]. This is
-/// twice the size of a usual alert.
+/// The per-alert size allowance, which lets large batches exceed [`ARCHIVE_PAGE_BYTES_MAX`]. This
+/// is twice the size of a typical alert.
 const ARCHIVE_ALERT_BYTES: usize = 2 << 10;
 
-/// How often a lookup checks whether the writer has taken the queued alerts.
+/// How often a lookup checks whether the writer has caught up.
 const WRITER_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The other members of the cluster.
 pub trait Members: Send + Sync {
-    /// Why a request to a member failed.
+    /// The error type for failed requests.
     type Error: std::fmt::Display + Send;
 
-    /// Returns the node IDs of the other members.
+    /// Returns the other members' IDs.
     fn others(&self) -> Vec<u64>;
 
-    /// Sends a request to a member. Returns the result of its
-    /// [`History::respond`](crate::History::respond), or why it has not responded.
-    fn ask(
+    /// Sends a request to a member and returns the output of its
+    /// [`History::respond`](crate::History::respond).
+    fn request(
         &self,
-        node: u64,
+        member: u64,
         request: Bytes,
     ) -> impl Future<Output = Result<Bytes, Self::Error>> + Send;
 
-    /// Runs work that waits for the disk.
+    /// Runs a closure that blocks on disk I/O.
     fn blocking<T: Send + 'static>(
         &self,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> impl Future<Output = T> + Send;
 }
 
-/// A request to another member. New variants must be appended, because members of two releases talk
-/// to each other.
+/// A request to another member. Add new variants at the end to stay wire-compatible across
+/// releases.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
 enum Request {
     /// The oldest block that overlaps the span, or `None` if the member has not applied the span
@@ -65,74 +64,74 @@ enum Request {
     /// The newest blocks that overlap the span, oldest first, or `None` if the member has not
     /// applied the span yet.
     NewestBlocks(Span),
-    /// The [`Digest`] of the span, or `None` if the member lacks some of its alerts.
+    /// The span's [`Digest`], or `None` if the member is missing any of its alerts.
     Digest(Span),
 }
 
-/// Sums up the alerts of a span, so that two members can compare them.
+/// A summary of a span's alerts, used to compare members.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 struct Digest {
     alerts: u64,
-    /// A sum of the IDs and positions of the alerts.
+    /// A checksum of the alert IDs and positions.
     sum: u64,
 }
 
-/// A block of this node that was verified, and what to compare with the other members.
-struct Verified {
+/// A verified local block, ready to be compared with other members.
+struct VerifiedBlock {
     /// Where the block ends.
     through: ArchiveCursor,
-    /// The part of the block that is compared.
+    /// The part of the block to compare.
     span: Span,
-    /// `None` if the block is empty or damaged.
+    /// `None` if the block is empty or corrupt.
     digest: Option<Digest>,
 }
 
-/// The result of one attempt to fill gaps. The texts say what the history lacks.
+/// The result of a backfill attempt. `missing` describes the gaps.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Repair {
-    /// There is no gap.
+    /// There are no gaps.
     Complete,
     /// Some of the missing alerts were copied from another member.
     Copied { missing: String, bytes: u64 },
-    /// A member that may have the alerts does not respond.
+    /// A member that may have the alerts isn't responding.
     Waiting { missing: String, reason: String },
     /// No member has the alerts.
     Lost { missing: String },
 }
 
-/// What a pass over the blocks has found so far.
+/// The progress and results of a consistency check.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Check {
     /// Where the last checked block ends.
     pub through: ArchiveCursor,
-    /// The first difference that the retention does not explain.
+    /// The first mismatch that can't be explained by retention.
     pub difference: Option<String>,
-    /// The members that have not responded, and why. The pass does not ask them again.
+    /// Errors by member ID. These members are skipped for the rest of the check.
     pub failures: BTreeMap<u64, String>,
 }
 
-/// The next alerts for an archive.
+/// A batch of alerts for an archive.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct ArchivePage {
     /// The alerts, oldest first.
     pub alerts: Vec<ArchiveAlert>,
     /// The position of the last alert.
     pub through: Option<ArchiveCursor>,
-    /// Whether more alerts may follow at once.
+    /// Whether more alerts may be available immediately.
     pub is_full: bool,
 }
 
-/// Whether the history of a node has an alert.
+/// The result of looking up an alert in the local history.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Lookup {
     Found,
-    /// The cluster has not stored the alert, or the retention has removed it.
+    /// The alert was never stored, or retention deleted it.
     Absent,
     /// The history has a gap, or cannot be read.
     Unknown,
 }
 
-/// The history of this node, with access to the histories of the other members.
+/// The local history, with access to the other members' copies.
 #[derive(Debug, Clone)]
 pub struct Replica<M> {
     pub(crate) store: Arc<Store>,
@@ -140,25 +139,28 @@ pub struct Replica<M> {
 }
 
 impl<M: Members> Replica<M> {
-    /// Looks for the alert with this ID and time among all alerts that this node has applied.
+    /// Looks up an alert by ID and timestamp among the alerts that this member has applied.
     pub async fn look_up(&self, id: AlertId, time: Timestamp) -> Lookup {
         let applied = self.store.queue.latest();
-        while self.on_store(move |store| store.awaits(applied)).await {
+        while self
+            .with_store(move |store| store.is_catching_up(applied))
+            .await
+        {
             tokio::time::sleep(WRITER_POLL_INTERVAL).await;
         }
 
         let permit = self.store.lookups.clone().acquire_owned().await;
-        self.on_store(move |store| {
-            // The search keeps its permit even if the caller stops waiting.
+        self.with_store(move |store| {
+            // Hold the permit until the search finishes, even if the caller is canceled.
             let _permit = permit;
             look_up(store, id, time)
         })
         .await
     }
 
-    /// Copies a few megabytes into the newest gap for which another member has alerts.
+    /// Backfills up to a few megabytes of the newest gap that another member can fill.
     pub async fn repair(&self) -> Result<Repair, HistoryError> {
-        let gaps = self.on_store(Store::gaps).await;
+        let gaps = self.with_store(Store::gaps).await;
         let Some(missing) = Span::describe(&gaps) else {
             return Ok(Repair::Complete);
         };
@@ -169,7 +171,8 @@ impl<M: Members> Replica<M> {
             let found = self.find_blocks(gap, &mut others, &mut failure).await;
             if !found.is_empty() {
                 let bytes = found.iter().map(|block| block.length).sum();
-                self.on_store(move |store| store.fill_gaps(&found)).await?;
+                self.with_store(move |store| store.fill_gaps(&found))
+                    .await?;
                 return Ok(Repair::Copied { missing, bytes });
             }
         }
@@ -180,11 +183,10 @@ impl<M: Members> Replica<M> {
         })
     }
 
-    /// Asks `others` for the newest blocks of a gap. Prefers blocks from which no alert was
-    /// evicted.
+    /// Requests a gap's newest blocks from `others`, preferring blocks with no evicted alerts.
     ///
-    /// If a member cannot help yet, `failure` gets the reason. A member that does not respond is
-    /// removed from `others`, because it would cost another timeout for each gap.
+    /// Sets `failure` if a member can't serve the request yet. Unresponsive members are removed
+    /// from `others` so that they don't cost a timeout for every gap.
     async fn find_blocks(
         &self,
         gap: Span,
@@ -192,9 +194,9 @@ impl<M: Members> Replica<M> {
         failure: &mut Option<String>,
     ) -> Vec<Arc<Block>> {
         let mut found = Vec::new();
-        for node in others.clone() {
+        for member in others.clone() {
             let response = self
-                .ask_for_blocks(node, Request::NewestBlocks(gap), gap)
+                .fetch_blocks(member, Request::NewestBlocks(gap), gap)
                 .await;
             match response {
                 Ok(Some(blocks)) => {
@@ -205,9 +207,9 @@ impl<M: Members> Replica<M> {
                         found = blocks;
                     }
                 }
-                Ok(None) => *failure = Some(not_applied(node)),
+                Ok(None) => *failure = Some(not_applied_reason(member)),
                 Err(reason) => {
-                    others.retain(|other| *other != node);
+                    others.retain(|other| *other != member);
                     *failure = Some(reason);
                 }
             }
@@ -215,63 +217,63 @@ impl<M: Members> Replica<M> {
         found
     }
 
-    /// Verifies the next block of a pass, and compares it with the other members. Returns false if
-    /// the pass has reached its end.
+    /// Verifies the next block and compares it with the other members. Returns `false` when there
+    /// are no more blocks.
     pub async fn check_next(&self, check: &mut Check) -> Result<bool, HistoryError> {
         let after = check.through;
-        let Some(own) = self
-            .on_store(move |store| verify_next(store, after))
+        let Some(local) = self
+            .with_store(move |store| verify_next(store, after))
             .await?
         else {
             return Ok(false);
         };
-        check.through = own.through;
+        check.through = local.through;
 
-        // An empty or damaged block has no digest to compare.
-        if own.digest.is_none() {
+        // An empty or corrupt block has no digest to compare.
+        if local.digest.is_none() {
             return Ok(true);
         }
 
         let mut others = self.members.others();
-        others.retain(|node| !check.failures.contains_key(node));
-        for node in others {
+        others.retain(|member| !check.failures.contains_key(member));
+        for member in others {
             let response = self
-                .ask::<Option<Digest>>(node, Request::Digest(own.span))
+                .call::<Option<Digest>>(member, Request::Digest(local.span))
                 .await;
             match response {
-                // Only the first difference is reported. A member that lacks alerts of the span
-                // sends no digest.
-                Ok(Some(other)) if Some(other) != own.digest && check.difference.is_none() => {
-                    let alerts = Span::describe(&[own.span]).unwrap_or_default();
+                // Report only the first mismatch. Members with an incomplete span don't return a
+                // digest.
+                Ok(Some(other)) if Some(other) != local.digest && check.difference.is_none() => {
+                    let alerts = Span::describe(&[local.span]).unwrap_or_default();
                     let difference = format!(
-                        "it has {alerts}, but node {node} has {} other ones",
+                        "this member has {alerts}, but member {member} has a different set of {}",
                         other.alerts
                     );
-                    tracing::warn!(difference, "history differs from that of another member");
+                    tracing::warn!(difference, "history is inconsistent with another member");
                     check.difference = Some(difference);
                 }
                 Ok(_) => {}
-                Err(reason) => drop(check.failures.insert(node, reason)),
+                Err(reason) => drop(check.failures.insert(member, reason)),
             }
         }
         Ok(true)
     }
 
-    /// Returns the next alerts after a position, including alerts that only other members have.
+    /// Returns the next page of alerts, including any that only other members have.
     ///
-    /// Fails at a gap if a member does not respond: that member may have the alerts, so they must
-    /// not be skipped.
+    /// Fails at a gap if any member is unreachable. That member might have the missing alerts, so
+    /// it isn't safe to skip them.
     pub async fn read_after(
         &self,
         mut after: ArchiveCursor,
         alerts_max: usize,
     ) -> Result<ArchivePage, HistoryError> {
-        let (blocks, gaps) = self.on_store(|store| (store.blocks(), store.gaps())).await;
+        let (blocks, gaps) = self
+            .with_store(|store| (store.blocks(), store.gaps()))
+            .await;
         let head = blocks.last().map_or(after, |block| block.span().through);
 
-        // A span is the range of positions that excludes `after` and includes `through`. Each page
-        // first spans everything up to `head`, the end of this node's history. `add` shortens that
-        // span if the page gets full, and `complete_page` adds alerts from the other members.
+        // Each page initially extends to `head` and is shortened once it fills up.
         while after < head {
             let page = PageBuilder {
                 span: Span {
@@ -285,7 +287,7 @@ impl<M: Members> Replica<M> {
             let page = self.members.blocking(move || page.add(&blocks)).await?;
             let (mut page, failure) = self.complete_page(page).await?;
 
-            // If a member may still have the alerts of a gap, the page ends before that gap.
+            // End the page before a gap that an unavailable member might be able to fill.
             let gap = gaps
                 .iter()
                 .find(|gap| gap.overlaps(page.span))
@@ -309,44 +311,44 @@ impl<M: Members> Replica<M> {
                 });
             }
 
-            // No member has alerts in the span of the page, so it is skipped.
+            // No member has any alerts in this span, so skip it.
             after = page.span.through;
         }
         Ok(ArchivePage::default())
     }
 
-    /// Adds the alerts of the other members to a page until it is complete. Also returns the reason
-    /// if a member could not help.
+    /// Fills in a page's missing alerts from other members. Returns the page and the last member
+    /// error, if any.
     async fn complete_page(
         &self,
         mut page: PageBuilder,
     ) -> Result<(PageBuilder, Option<String>), HistoryError> {
         let mut failure = None;
-        for node in self.members.others() {
+        for member in self.members.others() {
             if page.is_complete() {
                 break;
             }
 
             let response = self
-                .ask_for_blocks(node, Request::OldestBlock(page.span), page.span)
+                .fetch_blocks(member, Request::OldestBlock(page.span), page.span)
                 .await;
             match response {
                 Ok(Some(blocks)) => {
-                    // The member sends only one block. It may have later alerts too, so the page
-                    // must not reach further.
+                    // The member returns a single block but may have later alerts, so the page must
+                    // not extend past this block.
                     for block in &blocks {
                         page.span.through = page.span.through.min(block.span().through);
                     }
                     page = self.members.blocking(move || page.add(&blocks)).await?;
                 }
-                Ok(None) => failure = Some(not_applied(node)),
+                Ok(None) => failure = Some(not_applied_reason(member)),
                 Err(reason) => failure = Some(reason),
             }
         }
         Ok((page, failure))
     }
 
-    async fn on_store<T: Send + 'static>(
+    async fn with_store<T: Send + 'static>(
         &self,
         work: impl FnOnce(&Store) -> T + Send + 'static,
     ) -> T {
@@ -354,23 +356,23 @@ impl<M: Members> Replica<M> {
         self.members.blocking(move || work(&store)).await
     }
 
-    async fn ask<T: DeserializeOwned>(&self, node: u64, request: Request) -> Result<T, String> {
-        let request =
-            postcard::to_stdvec(&(self.store.content, request)).expect("numbers can be encoded");
-        let response = self.members.ask(node, request.into()).await;
+    async fn call<T: DeserializeOwned>(&self, member: u64, request: Request) -> Result<T, String> {
+        let request = postcard::to_stdvec(&(self.store.content, request))
+            .expect("serializing integers cannot fail");
+        let response = self.members.request(member, request.into()).await;
         let decoded = response
             .map_err(|error| error.to_string())
             .and_then(|bytes| postcard::from_bytes(&bytes).map_err(|error| error.to_string()));
-        decoded.map_err(|error| format!("failed to ask node {node}: {error}"))
+        decoded.map_err(|error| format!("request to member {member} failed: {error}"))
     }
 
-    async fn ask_for_blocks(
+    async fn fetch_blocks(
         &self,
-        node: u64,
+        member: u64,
         request: Request,
         span: Span,
     ) -> Result<Option<Vec<Arc<Block>>>, String> {
-        let Some(blocks) = self.ask::<Option<Vec<Bytes>>>(node, request).await? else {
+        let Some(blocks) = self.call::<Option<Vec<Bytes>>>(member, request).await? else {
             return Ok(None);
         };
         let blocks = blocks
@@ -378,14 +380,16 @@ impl<M: Members> Replica<M> {
             .map(|bytes| Block::decode(bytes).map(Arc::new));
         let blocks: Vec<_> = blocks
             .collect::<Result<_, _>>()
-            .map_err(|error| format!("node {node} sent a damaged block: {error}"))?;
+            .map_err(|error| format!("member {member} returned a corrupt block: {error}"))?;
 
         let is_valid = blocks.iter().all(|block| block.span().overlaps(span))
             && blocks.is_sorted_by(|left, right| left.span().through <= right.span().after);
         if is_valid {
             Ok(Some(blocks))
         } else {
-            Err(format!("node {node} sent other alerts than requested"))
+            Err(format!(
+                "member {member} returned alerts that don't match the request"
+            ))
         }
     }
 }
@@ -408,20 +412,18 @@ fn look_up(store: &Store, id: AlertId, time: Timestamp) -> Lookup {
 }
 
 /// Verifies the first block after a position. Returns `None` if there is no such block.
-fn verify_next(store: &Store, after: ArchiveCursor) -> Result<Option<Verified>, HistoryError> {
-    // The last block keeps growing. It begins before `after` once it was checked, so it is not
-    // checked again.
+fn verify_next(store: &Store, after: ArchiveCursor) -> Result<Option<VerifiedBlock>, HistoryError> {
+    // The open block keeps growing, but it is only checked once: on the next call, it starts before
+    // `after`.
     let is_next = |block: &Arc<Block>| block.span().after >= after && block.span().through > after;
     let Some(block) = store.blocks().into_iter().find(is_next) else {
         return Ok(None);
     };
     block.read(|reader| reader.verify())?;
 
-    // Members can remove different alerts for their retention. So if this block has lost alerts (it
-    // is not complete), only its newest alert is compared: each member that has removed none must
-    // have that alert too. A span excludes its start, so the span of that one alert begins one
-    // number earlier.
-    let span = match block.summary.ends {
+    // Retention can remove different alerts on each member. If this block is incomplete, compare
+    // only its newest alert, which any member with a complete copy must also have.
+    let span = match block.summary.bounds {
         Some((_oldest, newest)) if !block.is_complete() => Span {
             after: ArchiveCursor {
                 number: newest.number.saturating_sub(1),
@@ -437,30 +439,30 @@ fn verify_next(store: &Store, after: ArchiveCursor) -> Result<Option<Verified>, 
     } else {
         digest(&[&block], span)?
     };
-    Ok(Some(Verified {
+    Ok(Some(VerifiedBlock {
         through: block.span().through,
         span,
         digest,
     }))
 }
 
-fn not_applied(node: u64) -> String {
-    format!("node {node} has not applied these alerts yet")
+fn not_applied_reason(member: u64) -> String {
+    format!("member {member} has not applied these alerts yet")
 }
 
-/// The first alerts of a span, from the blocks of several members.
+/// Merges blocks from multiple members into an archive page.
 struct PageBuilder {
-    /// The span of the page. Its end moves back when the page is full.
+    /// The range that the page covers. Shortened when the page fills up.
     span: Span,
     alerts_max: usize,
     alerts: BTreeMap<ArchiveCursor, ArchiveAlert>,
 }
 
 impl PageBuilder {
-    /// Adds the alerts of these blocks that are in the span of the page. If the page reaches its
-    /// maximum number of alerts or bytes, its span is shortened to end at the last alert that fits.
+    /// Adds the alerts from `blocks` that fall within the page's span. On reaching the count or
+    /// size limit, truncates the span at the last alert that fits.
     fn add(mut self, blocks: &[Arc<Block>]) -> Result<Self, HistoryError> {
-        // The usual limit for bytes is raised if it has no room for `alerts_max` ordinary alerts.
+        // Leave room for at least `alerts_max` typical alerts.
         let bytes_max =
             ARCHIVE_PAGE_BYTES_MAX.max(self.alerts_max.saturating_mul(ARCHIVE_ALERT_BYTES)) as u64;
         let mut count = 0;
@@ -473,30 +475,30 @@ impl PageBuilder {
 
             let alerts = block.read(|reader| {
                 let mut rows = Vec::new();
-                for (row, entry) in (0..).zip(reader.entries()?) {
-                    if self.span.contains(entry.cursor) {
+                for (row, metadata) in (0..).zip(reader.metadata()?) {
+                    if self.span.contains(metadata.cursor) {
                         rows.push(row);
                         count += 1;
-                        bytes += entry.size;
+                        bytes += metadata.size;
 
                         // Ending the span here excludes all later alerts and blocks.
                         if count >= self.alerts_max || bytes >= bytes_max {
-                            self.span.through = entry.cursor;
+                            self.span.through = metadata.cursor;
                         }
                     }
                 }
                 reader.alerts(&rows)
             })?;
 
-            // `None` means that `read` has marked the block as damaged, so the next attempt treats
-            // it as a gap.
-            let damaged = || HistoryError::Unavailable {
-                reason: "a block of the history is damaged".to_owned(),
+            // `None` means that `read` marked the block as corrupt. The next attempt will treat it
+            // as a gap.
+            let corrupt = || HistoryError::Unavailable {
+                reason: "history block is corrupt".to_owned(),
             };
-            self.alerts.extend(alerts.ok_or_else(damaged)?);
+            self.alerts.extend(alerts.ok_or_else(corrupt)?);
         }
 
-        // Together with the alerts from other members, the page can have too many.
+        // Merging alerts from multiple members can push the page over its limit.
         if let Some(last_that_fits) = self.alerts.keys().nth(self.alerts_max.saturating_sub(1)) {
             self.span.through = self.span.through.min(*last_that_fits);
         }
@@ -510,22 +512,22 @@ impl PageBuilder {
     }
 }
 
-/// Returns the blocks of a span if they have all its alerts.
-fn whole(blocks: &[Arc<Block>], span: Span) -> Option<Vec<&Block>> {
+/// Returns the blocks that cover `span`, or `None` if any alerts are missing.
+fn covering_blocks(blocks: &[Arc<Block>], span: Span) -> Option<Vec<&Block>> {
     let blocks: Vec<&Block> = blocks
         .iter()
         .map(|block| &**block)
         .filter(|block| block.span().overlaps(span))
         .collect();
-    let is_whole = blocks.first()?.span().after <= span.after
+    let is_covered = blocks.first()?.span().after <= span.after
         && blocks.last()?.span().through >= span.through
         && blocks
             .is_sorted_by(|left, right| left.span().through.number == right.span().after.number)
         && blocks.iter().all(|block| block.is_complete());
-    is_whole.then_some(blocks)
+    is_covered.then_some(blocks)
 }
 
-/// Returns the digest of the alerts in the span, or `None` if a block is damaged.
+/// Returns the span's digest, or `None` if a block is corrupt.
 fn digest(blocks: &[&Block], span: Span) -> Result<Option<Digest>, HistoryError> {
     let mut digest = Digest::default();
     for block in blocks {
@@ -534,8 +536,8 @@ fn digest(blocks: &[&Block], span: Span) -> Result<Option<Digest>, HistoryError>
         let Some(alerts) = alerts else {
             return Ok(None);
         };
-        for (cursor, id) in alerts.filter(|(cursor, _)| span.contains(*cursor)) {
-            let hash = cursor.number.wrapping_mul(id.into()) ^ cursor.log_index;
+        for (cursor, id_hash) in alerts.filter(|(cursor, _)| span.contains(*cursor)) {
+            let hash = cursor.number.wrapping_mul(id_hash.into()) ^ cursor.log_index;
             digest.alerts += 1;
             digest.sum = digest.sum.wrapping_add(hash);
         }
@@ -543,7 +545,7 @@ fn digest(blocks: &[&Block], span: Span) -> Result<Option<Digest>, HistoryError>
     Ok(Some(digest))
 }
 
-/// Responds to the request of another member.
+/// Handles a request from another member.
 pub(crate) fn respond(stores: &[&Store], request: &[u8]) -> Result<Bytes, RespondError> {
     let (content, request): (Content, Request) =
         postcard::from_bytes(request).map_err(RespondError::Decode)?;
@@ -557,20 +559,20 @@ pub(crate) fn respond(stores: &[&Store], request: &[u8]) -> Result<Bytes, Respon
         .unwrap_or_default();
 
     match request {
-        Request::Digest(span) => {
-            encode_response(whole(&blocks, span).map_or(Ok(None), |blocks| digest(&blocks, span)))
-        }
+        Request::Digest(span) => encode_response(
+            covering_blocks(&blocks, span).map_or(Ok(None), |blocks| digest(&blocks, span)),
+        ),
         Request::OldestBlock(span) => encode_response(read_blocks(&blocks, span, 0, head)),
         Request::NewestBlocks(span) => {
             blocks.reverse();
-            encode_response(read_blocks(&blocks, span, RESPONSE_BYTES, head))
+            encode_response(read_blocks(&blocks, span, RESPONSE_BYTES_MAX, head))
         }
     }
 }
 
-/// Reads blocks that overlap the span, up to `bytes_max` but at least one, and returns them oldest
-/// first. Returns `None` if there are none and this node, whose latest position is `head`, has not
-/// applied the span yet.
+/// Reads up to `bytes_max` of blocks that overlap `span` (always at least one) and returns them
+/// oldest first. Returns `None` if there are no such blocks and the local `head` hasn't reached the
+/// end of the span.
 fn read_blocks(
     blocks: &[Arc<Block>],
     span: Span,

@@ -1,4 +1,4 @@
-//! Limits of the history, and the sizes of segments and blocks that follow from them.
+//! Retention limits, and the segment and block sizes derived from them.
 
 use std::time::Duration;
 
@@ -7,23 +7,23 @@ use tiercel_state::UnixMillis;
 use crate::block;
 use crate::record::Span;
 
-/// Number of segments in a full history. More segments follow the limit more closely, but are more
-/// files.
+/// The number of segments in a full history. More segments would track the size limit more closely,
+/// at the cost of more files.
 const SEGMENTS: u64 = 64;
 
-/// Smaller segments compress badly.
+/// Smaller segments compress poorly.
 const SEGMENT_BYTES_MIN: u64 = 64 << 10;
-/// Larger segments take too much memory while they are written.
+/// Larger segments take too much memory to write.
 const SEGMENT_BYTES_MAX: u64 = 64 << 20;
 
-/// Alerts expire late by up to `retention_time` divided by this number, so that a segment is not
-/// rewritten for each of its alerts.
-const EXPIRY_PARTS: u32 = 32;
+/// Expiration can lag by up to `retention_time` divided by this value, to avoid rewriting a segment
+/// every time an alert expires.
+const EXPIRY_GRACE_DIVISOR: u32 = 32;
 
-/// Limits of the history.
+/// History retention limits.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Retention {
-    /// `retention_time`: maximum age, based on the time of arrival.
+    /// `retention_time`: the maximum age, measured from arrival.
     pub age_max: Duration,
     /// `retention_size`: maximum size of all files in bytes.
     pub bytes_max: u64,
@@ -40,36 +40,38 @@ impl Default for Retention {
 
 impl Retention {
     /// Alerts received before this time are removed.
-    pub(crate) fn oldest_kept(&self, now: UnixMillis) -> UnixMillis {
+    pub(crate) fn cutoff(&self, now: UnixMillis) -> UnixMillis {
         let age_ms = u64::try_from(self.age_max.as_millis()).unwrap_or(u64::MAX);
         UnixMillis(now.0.saturating_sub(age_ms))
     }
 
-    /// Returns the gaps before and between these spans, oldest first, except gaps whose alerts have
-    /// expired anyway.
+    /// Returns the gaps before and between `spans`, oldest first, ignoring any that have expired.
     pub(crate) fn gaps_between(
         &self,
         spans: impl Iterator<Item = Span>,
         now: UnixMillis,
     ) -> Vec<Span> {
-        let oldest_kept = self.oldest_kept(now);
-        Span::between(spans.collect())
+        let cutoff = self.cutoff(now);
+        Span::gaps_between(spans.collect())
             .into_iter()
-            .filter(|gap| gap.through.received_at >= oldest_kept)
+            .filter(|gap| gap.through.received_at >= cutoff)
             .collect()
     }
 
-    /// Whether an alert of this time must be removed now.
+    /// Whether an alert has expired and its grace period has passed.
     pub(crate) fn is_overdue(&self, received_at: UnixMillis, now: UnixMillis) -> bool {
-        let age_max = self.age_max.saturating_add(self.age_max / EXPIRY_PARTS);
-        received_at < Self { age_max, ..*self }.oldest_kept(now)
+        let age_max = self
+            .age_max
+            .saturating_add(self.age_max / EXPIRY_GRACE_DIVISOR);
+        received_at < Self { age_max, ..*self }.cutoff(now)
     }
 
     pub(crate) fn segment_bytes(&self) -> u64 {
         (self.bytes_max / SEGMENTS).clamp(SEGMENT_BYTES_MIN, SEGMENT_BYTES_MAX)
     }
 
-    /// Size of a block before compression. It fits into a segment even if it cannot be compressed.
+    /// Returns the uncompressed block size, chosen so that even an incompressible block fits in a
+    /// segment.
     pub(crate) fn block_bytes(&self) -> usize {
         usize::try_from(self.segment_bytes())
             .unwrap_or(usize::MAX)

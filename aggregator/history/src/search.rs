@@ -1,4 +1,4 @@
-//! Searches: reads the columns of the history from the newest alert to the oldest.
+//! Searches the local history by scanning its columns, newest first by default.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -21,17 +21,17 @@ use crate::record::{Key, Span};
 use crate::store::Store;
 use crate::{Cursor, Filter, HistoryAlert, HistoryError, Page, Query};
 
-/// Time limit for one page. The client continues with the cursor.
+/// How long to search before returning a partial page. The client resumes from the cursor.
 const PAGE_TIME_MAX: Duration = Duration::from_millis(400);
 
-/// Time limit for one count.
-const COUNT_TIME_MAX: Duration = Duration::from_secs(5);
+/// The timeout for an aggregation query.
+const COUNT_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Searches that run at the same time. Each uses one core, and the cluster must accept alerts
-/// meanwhile.
+/// The maximum number of concurrent searches. Each one occupies a core, and alert ingestion must
+/// not be starved.
 const SEARCHES_MAX: usize = 2;
 
-/// Blocks that one search reads at the same time.
+/// The number of blocks that a search reads in parallel.
 const THREADS: usize = 2;
 
 impl Backend for Store {
@@ -48,19 +48,18 @@ impl Backend for Store {
         self.page(query, PAGE_TIME_MAX)
     }
 
-    /// Returns the alerts with these IDs that match the filter. If two alerts have the same ID, the
-    /// later one is returned. That can happen to alerts without a spool after a new Raft log has
-    /// started.
+    /// Returns the alerts with the given IDs that match `filter`. If an ID is duplicated, the newer
+    /// alert wins. This can happen to unspooled alerts after a new Raft log is started.
     fn find(
         &self,
         alert_ids: &[AlertId],
         filter: &Filter,
     ) -> Result<Vec<HistoryAlert>, HistoryError> {
-        let mut wanted: FxHashSet<AlertId> = alert_ids.iter().copied().collect();
+        let mut remaining: FxHashSet<AlertId> = alert_ids.iter().copied().collect();
         let hashes: FxHashSet<u32> = alert_ids.iter().map(id_hash).collect();
 
-        // The blocks are searched newest first. The hashes of the IDs select the candidate rows.
-        // Only then is `part` read, which has the columns that the filter needs.
+        // Check the ID hashes first, so that filter columns are only read for blocks with candidate
+        // rows.
         let mut found = Vec::new();
         for block in self.blocks().iter().rev() {
             let alerts = block.read(|reader| {
@@ -75,13 +74,13 @@ impl Backend for Store {
                 self.read_rows(reader, &filter.select(&part, rows), part)
             })?;
 
-            // Different IDs can have the same hash, so the IDs themselves are compared too.
+            // Compare the full IDs to rule out hash collisions.
             for alert in alerts.into_iter().flatten().rev() {
-                if wanted.remove(&alert.alert_id) {
+                if remaining.remove(&alert.alert_id) {
                     found.push(alert);
                 }
             }
-            if wanted.is_empty() {
+            if remaining.is_empty() {
                 break;
             }
         }
@@ -89,21 +88,21 @@ impl Backend for Store {
     }
 
     fn alerts_at(&self, positions: &[Cursor]) -> Result<Vec<HistoryAlert>, HistoryError> {
-        let wanted: BTreeSet<Key> = positions.iter().map(|position| position.key()).collect();
+        let targets: BTreeSet<Key> = positions.iter().map(|position| position.key()).collect();
         let keys = |(oldest, newest)| Cursor::from(oldest).key()..=Cursor::from(newest).key();
         let mut blocks = self.blocks();
         blocks.retain(|block| {
             block
                 .summary
-                .ends
-                .is_some_and(|ends| wanted.range(keys(ends)).next().is_some())
+                .bounds
+                .is_some_and(|bounds| targets.range(keys(bounds)).next().is_some())
         });
 
         let mut found = Vec::new();
         for block in blocks {
             let alerts = block.read(|reader| {
                 let part = reader.part(&[])?;
-                let rows = wanted
+                let rows = targets
                     .iter()
                     .filter_map(|key| u32::try_from(part.keys.binary_search(key).ok()?).ok());
                 self.read_rows(reader, &Vec::from_iter(rows), part)
@@ -117,12 +116,12 @@ impl Backend for Store {
         Ok(self
             .blocks()
             .iter()
-            .find_map(|block| block.summary.ends)
+            .find_map(|block| block.summary.bounds)
             .map(|(oldest, _)| oldest.received_at))
     }
 
     fn missing(&self, query: &Query) -> Option<String> {
-        describe(self.unavailable(), query)
+        describe_gaps(self.unavailable(), query)
     }
 
     fn count(
@@ -133,32 +132,29 @@ impl Backend for Store {
         visit: &mut Visit<'_>,
     ) -> Result<Option<String>, HistoryError> {
         let blocks = self.blocks();
-        let stopped_at = search(&blocks, query, columns, COUNT_TIME_MAX, |_, part, rows| {
+        let stopped_at = search(&blocks, query, columns, COUNT_TIMEOUT, |_, part, rows| {
             visit(&part, rows);
             Ok(ControlFlow::Continue(()))
         })?;
 
-        let stopped = stopped_at.map(|at| {
-            let limit = COUNT_TIME_MAX.as_secs();
+        let timeout_warning = stopped_at.map(|at| {
+            let limit = COUNT_TIMEOUT.as_secs();
             let at = rfc3339(at.received_at);
-            format!("the search was stopped after {limit} s: alerts before {at} are not counted")
+            format!("search timed out after {limit}s: alerts before {at} were not counted")
         });
-        Ok(match (self.missing_in(&blocks, query), stopped) {
-            (Some(missing), Some(stopped)) => Some(format!("{missing}; {stopped}")),
-            (missing, stopped) => missing.or(stopped),
+        Ok(match (self.missing_in(&blocks, query), timeout_warning) {
+            (Some(missing), Some(warning)) => Some(format!("{missing}; {warning}")),
+            (missing, warning) => missing.or(warning),
         })
     }
 }
 
 impl Store {
-    /// Returns one page of matching alerts. The page is shorter if `time_max` passes first.
+    /// Returns a page of matching alerts, or a partial page if `time_max` elapses first.
     pub(crate) fn page(&self, query: &Query, time_max: Duration) -> Result<Page, HistoryError> {
         let blocks = self.blocks();
         let mut alerts: Vec<HistoryAlert> = Vec::new();
 
-        // `search` calls the closure with the matching `rows` of each block, and with the columns
-        // that it has read (`part`). It returns a position only if it was cancelled or ran out of
-        // time.
         let stopped_at = search(&blocks, query, &[], time_max, |block, part, rows| {
             // Rows are in ascending order, so the newest alerts are at the end.
             let count = rows.len().min(query.limit - alerts.len());
@@ -183,16 +179,14 @@ impl Store {
             })
         })?;
 
-        // If the page is full, the next page begins after its last alert. If the search ran out of
-        // time, the next page begins where it stopped.
+        // Resume after the last alert of a full page, or wherever the search timed out.
         let next_cursor = alerts
             .last()
             .filter(|_| alerts.len() >= query.limit)
             .map(|alert| alert.cursor)
             .or(stopped_at);
 
-        // Only gaps in the period that this page has covered are reported. `cursor` is the newer
-        // end of the period of a query, and `after` is the older end.
+        // Only report gaps in the range that this page covered.
         let mut searched = query.clone();
         if query.is_oldest_first {
             searched.cursor = next_cursor.or(query.cursor);
@@ -201,11 +195,10 @@ impl Store {
         }
         let missing = self.missing_in(&blocks, &searched);
 
-        // The head is the position of the newest alert in the history, whether it matches or not.
         let head = blocks
             .iter()
             .rev()
-            .find_map(|block| block.summary.ends)
+            .find_map(|block| block.summary.bounds)
             .map(|(_, newest)| newest.into());
         Ok(Page {
             alerts,
@@ -215,7 +208,7 @@ impl Store {
         })
     }
 
-    /// Returns the alerts in these rows of a block, which are in ascending order.
+    /// Reads the given rows from a block. `rows` must be in ascending order.
     fn read_rows(
         &self,
         reader: &mut Reader,
@@ -230,37 +223,37 @@ impl Store {
             return Ok(alerts);
         }
 
-        let alerts = reader.alerts_of(part, rows)?;
+        let alerts = reader.alerts_from_part(part, rows)?;
         let alerts = Vec::from_iter(alerts.into_iter().map(|(_, alert)| alert.into()));
         let evicted = self.cache.lock().add(&alerts);
         self.stats.lock().cache_evictions += evicted;
         Ok(alerts)
     }
 
-    /// Describes the alerts that a search in these blocks could not see, including the alerts of
-    /// blocks that it has found damaged.
+    /// Describes the alerts missing from a search of `blocks`, including any in blocks that turned
+    /// out to be corrupt.
     fn missing_in(&self, blocks: &[Arc<Block>], query: &Query) -> Option<String> {
         let intact = blocks
             .iter()
-            .filter(|block| !block.is_damaged())
+            .filter(|block| !block.is_corrupt())
             .map(|block| block.span());
-        let spans = intact.chain(self.queue.out_of_reach().map(Span::at));
+        let spans = intact.chain(self.queue.unavailable_through().map(Span::at));
         let gaps = self.segments.retention.gaps_between(spans, self.time());
-        describe(gaps, query)
+        describe_gaps(gaps, query)
     }
 }
 
-/// Describes the gaps in the period of the query.
-fn describe(mut gaps: Vec<Span>, query: &Query) -> Option<String> {
+/// Describes the gaps in the query's time range.
+fn describe_gaps(mut gaps: Vec<Span>, query: &Query) -> Option<String> {
     gaps.retain(|gap| !query.is_before(gap.through.into()) && !query.is_after(gap.after.into()));
-    Span::describe(&gaps).map(|alerts| format!("the history of this node lacks {alerts}"))
+    Span::describe(&gaps).map(|alerts| format!("this member's history is missing {alerts}"))
 }
 
-/// Calls `visit` for each block with matching rows, in the order of the query, until `visit`
-/// breaks. `visit` gets the matching rows, and a part with the `columns` of their block.
+/// Calls `visit` with each block's matching rows and requested `columns`, in query order, until it
+/// breaks. Blocks without matches are skipped.
 ///
-/// If the search is cancelled or takes longer than `time_max`, it returns the position at which it
-/// has stopped. It always reads at least one block.
+/// Returns the position to resume from if the search is canceled or exceeds `time_max`. Always
+/// reads at least one block.
 fn search(
     blocks: &[Arc<Block>],
     query: &Query,
@@ -270,9 +263,9 @@ fn search(
 ) -> Result<Option<Cursor>, HistoryError> {
     let started = Instant::now();
     let filter_columns: Vec<_> = query.filter.columns().collect();
-    let wanted = blocks_within(blocks, query);
+    let candidates = blocks_within(blocks, query);
 
-    // Returns the matching rows of a block and its columns, or `None` if no row matches.
+    // Returns a block's matching rows and columns, or `None` if nothing matches.
     let select = &|reader: &mut Reader| {
         let part = reader.part(&filter_columns)?;
         let rows = query.filter.select(&part, query.rows_within(&part.keys));
@@ -283,25 +276,25 @@ fn search(
     };
 
     thread::scope(|scope| {
-        // The threads take the blocks in turns. Each ends when its channel is closed.
+        // Assign blocks to threads round-robin. A thread exits when its channel closes.
         let mut channels = Vec::new();
-        for first in 0..THREADS.min(wanted.len()) {
+        for first in 0..THREADS.min(candidates.len()) {
             let (sender, results) = sync_channel(1);
-            let mut blocks = wanted.iter().skip(first).step_by(THREADS);
+            let mut blocks = candidates.iter().skip(first).step_by(THREADS);
             scope.spawn(move || blocks.all(|(block, _)| sender.send(block.read(select)).is_ok()));
             channels.push(results);
         }
 
-        // Reading the channels in the same turns keeps the blocks in order.
-        for ((block, last_position), results) in wanted.iter().zip(channels.iter().cycle()) {
-            // `recv` fails only after a panic, which ends the process: see `profile.release`.
+        // Receive in the same round-robin order to keep the blocks sorted.
+        for ((block, last_position), results) in candidates.iter().zip(channels.iter().cycle()) {
+            // `recv` only fails after a panic, which aborts the process (see `profile.release`).
             let matching = results.recv().unwrap_or(Ok(None))?.flatten();
             if let Some((rows, part)) = matching
                 && visit(block, part, rows)?.is_break()
             {
                 break;
             }
-            if query.cancelled.load(Ordering::Relaxed) || started.elapsed() > time_max {
+            if query.canceled.load(Ordering::Relaxed) || started.elapsed() > time_max {
                 return Ok(Some(*last_position));
             }
         }
@@ -309,12 +302,12 @@ fn search(
     })
 }
 
-/// Returns the blocks that have alerts in the period of the query, in the order of the query. Each
-/// comes with the position of its last alert in that order.
+/// Returns the blocks that overlap the query's time range, in query order, each with the position
+/// of its last alert in that order.
 fn blocks_within<'a>(blocks: &'a [Arc<Block>], query: &Query) -> Vec<(&'a Block, Cursor)> {
-    let mut wanted = Vec::new();
+    let mut overlapping = Vec::new();
     for block in blocks {
-        let Some((oldest, newest)) = block.summary.ends else {
+        let Some((oldest, newest)) = block.summary.bounds else {
             continue;
         };
         if !query.is_before(newest.into()) && !query.is_after(oldest.into()) {
@@ -323,12 +316,12 @@ fn blocks_within<'a>(blocks: &'a [Arc<Block>], query: &Query) -> Vec<(&'a Block,
             } else {
                 oldest
             };
-            wanted.push((&**block, last.into()));
+            overlapping.push((&**block, last.into()));
         }
     }
 
     if !query.is_oldest_first {
-        wanted.reverse();
+        overlapping.reverse();
     }
-    wanted
+    overlapping
 }

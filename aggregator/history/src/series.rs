@@ -1,7 +1,7 @@
-//! Number of alerts by the labels of Falco's own exporters.
+//! Alert counters, with the same labels as Falco's exporters.
 //!
-//! Label values come from alerts, and short-lived pods create new ones all the time. So the number
-//! of series is limited, and inactive series expire.
+//! Label values come from alerts, and short-lived pods constantly add new ones. To bound
+//! cardinality, the number of series is capped and idle series expire.
 
 use std::collections::HashMap;
 use std::path::Path;
@@ -13,29 +13,29 @@ use tiercel_alert::Priority;
 use tiercel_proto::view::AlertView;
 use tiercel_state::{ArchiveCursor, UnixMillis};
 
-/// Name of the file with the counts, in the directory of the segments.
+/// The file in the segment directory where the counters are persisted.
 pub(crate) const FILE_NAME: &str = "series";
 
-/// Limit for series with all labels. Prometheus handles this number from one target without
-/// difficulty, and a scrape stays below about 4 MiB.
+/// The maximum number of fully labeled series. Prometheus easily handles this many per target, and
+/// a scrape stays under about 4 MiB.
 const SERIES_MAX: usize = 10_000;
 
-/// Limit for series including those beyond [`SERIES_MAX`], which have only rule, priority and
-/// source.
+/// The maximum number of series, including overflow series past [`SERIES_MAX`] that keep only the
+/// rule, priority and source.
 const SERIES_WITH_OVERFLOW_MAX: usize = 12_000;
 
-/// A series without new alerts expires after this time. If it returns, Prometheus detects a counter
-/// reset.
+/// How long a series can go without alerts before it expires. If it reappears, Prometheus sees a
+/// counter reset.
 const SERIES_IDLE_MAX: Duration = Duration::from_secs(7 * 24 * 3600);
 
-/// Replaces label values beyond the limits.
+/// The label value used in overflow series.
 pub const OTHER: &str = "other";
 
-/// Labels of a series. Missing values are empty.
+/// The labels that identify a series. Missing values are empty strings.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct SeriesLabels {
     pub rule: String,
-    /// Syslog severity of the rule.
+    /// The rule's syslog severity.
     pub priority: u8,
     pub hostname: String,
     pub source: String,
@@ -43,7 +43,7 @@ pub struct SeriesLabels {
     pub k8s_ns_name: String,
     /// Kubernetes pod.
     pub k8s_pod_name: String,
-    /// Tags of the rule as `,a,b,`, so that a regular expression can match `,a,`.
+    /// The rule's tags, formatted as `,a,b,` so that a regex can match `,a,`.
     pub tags: String,
 }
 
@@ -53,7 +53,7 @@ impl SeriesLabels {
         Priority::from_number(self.priority).unwrap_or(Priority::Debug)
     }
 
-    fn without_places(self) -> Self {
+    fn into_overflow(self) -> Self {
         let other = || OTHER.to_owned();
         Self {
             hostname: other(),
@@ -64,22 +64,22 @@ impl SeriesLabels {
         }
     }
 
-    fn without_names(self) -> Self {
+    fn into_catch_all(self) -> Self {
         Self {
             rule: OTHER.to_owned(),
             source: OTHER.to_owned(),
-            ..self.without_places()
+            ..self.into_overflow()
         }
     }
 }
 
-/// Shortens a text for a label. Field values and tags can be of any length, and all series are
-/// written to disk with each segment.
-fn label(text: &str) -> String {
+/// Truncates a label value. Fields and tags can be arbitrarily long, and every series is written to
+/// disk with each segment.
+fn truncate_label(text: &str) -> String {
     text[..text.floor_char_boundary(tiercel_proto::NAME_BYTES_MAX)].to_owned()
 }
 
-/// Value of a series and the time of its last change.
+/// A counter's value and last update time.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SeriesCount {
     /// Number of alerts.
@@ -88,13 +88,13 @@ pub struct SeriesCount {
     pub last_at: UnixMillis,
 }
 
-/// All series, within the limits.
+/// A bounded set of alert counters.
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub(crate) struct SeriesTable {
     pub(crate) counts: HashMap<SeriesLabels, SeriesCount>,
-    /// The last alert that is counted.
+    /// The position of the last alert counted.
     through: ArchiveCursor,
-    /// Alerts counted with replaced labels since the process started.
+    /// The number of alerts counted in overflow series since startup.
     #[serde(skip)]
     pub(crate) overflow: u64,
     #[serde(skip)]
@@ -102,8 +102,8 @@ pub(crate) struct SeriesTable {
 }
 
 impl SeriesTable {
-    /// Reads the counts from a file. They begin at zero if the file is missing or damaged, because
-    /// they only affect dashboards.
+    /// Loads the counters from a file. They only feed dashboards, so a missing or corrupt file just
+    /// resets them to zero.
     pub(crate) fn read(path: &Path) -> Self {
         let Ok(bytes) = std::fs::read(path) else {
             return Self::default();
@@ -113,7 +113,7 @@ impl SeriesTable {
             .split_last_chunk()
             .filter(|(rest, checksum)| crc32fast::hash(rest).to_le_bytes() == **checksum);
         let table = intact.and_then(|(bytes, _)| postcard::from_bytes(bytes).ok()).unwrap_or_else(|| {
-            tracing::warn!(path = %path.display(), "counts of alerts are damaged, and begin at zero");
+            tracing::warn!(path = %path.display(), "alert counter file is corrupt; resetting counters to zero");
             Self::default()
         });
 
@@ -124,22 +124,22 @@ impl SeriesTable {
     }
 
     pub(crate) fn encode(&mut self) -> Vec<u8> {
-        let mut bytes = postcard::to_stdvec(self).expect("lists have a known length");
+        let mut bytes = postcard::to_stdvec(self).expect("all sequences have a known length");
         bytes.extend(crc32fast::hash(&bytes).to_le_bytes());
         self.file_bytes = bytes.len() as u64;
         bytes
     }
 
-    /// Adds alerts, in the order of the history, to the counts of their metric series. Alerts up to
-    /// `self.through` are skipped: they are counted already, and were replayed after a crash.
+    /// Increments the counters for `alerts`, which must be in history order. Skips alerts that were
+    /// already counted and are being replayed after a crash.
     pub(crate) fn count(&mut self, alerts: &[(ArchiveCursor, AlertView<'_>)]) {
         let first_new = alerts.partition_point(|(cursor, _)| *cursor <= self.through);
 
-        // The alerts are first counted by borrowed texts, so that labels are allocated once for
-        // each series and not for each alert.
+        // Aggregate with borrowed keys first, to allocate labels once per series instead of once
+        // per alert.
         let mut counts = FxHashMap::<_, SeriesCount>::default();
         for (cursor, alert) in &alerts[first_new..] {
-            let texts = [
+            let values = [
                 alert.rule,
                 alert.hostname,
                 alert.source,
@@ -147,22 +147,20 @@ impl SeriesTable {
                 alert.text("k8s.pod.name"),
             ];
             let count = counts
-                .entry((texts, alert.priority.number(), &alert.tags))
+                .entry((values, alert.priority.number(), &alert.tags))
                 .or_default();
             count.alerts += 1;
             count.last_at = cursor.received_at;
             self.through = *cursor;
         }
 
-        for ((texts, priority, tags), added) in counts {
-            // `label` makes an owned text that is short enough for a label.
-            let [rule, hostname, source, k8s_ns_name, k8s_pod_name] = texts.map(label);
+        for ((values, priority, tags), added) in counts {
+            let [rule, hostname, source, k8s_ns_name, k8s_pod_name] = values.map(truncate_label);
 
-            // Tags become `,a,b,`, so that a regular expression can match `,a,`.
             let tags = if tags.is_empty() {
                 String::new()
             } else {
-                label(&[",", &tags.join(","), ","].concat())
+                truncate_label(&[",", &tags.join(","), ","].concat())
             };
             let labels = SeriesLabels {
                 rule,
@@ -177,7 +175,6 @@ impl SeriesTable {
             let count = match self.counts.get_mut(&labels) {
                 Some(count) => count,
                 None => {
-                    // If there are too many series, some labels are replaced by `other`.
                     let labels = self.fit_labels(labels, added.alerts);
                     self.counts.entry(labels).or_default()
                 }
@@ -187,18 +184,18 @@ impl SeriesTable {
         }
     }
 
-    /// Returns the labels under which a new series is counted. Beyond the limits, some values are
-    /// replaced by [`OTHER`], and the alerts are counted as overflow.
+    /// Returns the labels to use for a new series. If the table is full, replaces some values with
+    /// [`OTHER`] and counts the alerts as overflow.
     fn fit_labels(&mut self, labels: SeriesLabels, alerts: u64) -> SeriesLabels {
         if self.has_room_for(&labels, SERIES_MAX) {
             return labels;
         }
         self.overflow += alerts;
-        let labels = labels.without_places();
+        let labels = labels.into_overflow();
         if self.has_room_for(&labels, SERIES_WITH_OVERFLOW_MAX) {
             labels
         } else {
-            labels.without_names()
+            labels.into_catch_all()
         }
     }
 
@@ -206,7 +203,7 @@ impl SeriesTable {
         self.counts.len() < series_max || self.counts.contains_key(labels)
     }
 
-    /// Removes the series without new alerts for too long.
+    /// Removes series that have been idle for longer than [`SERIES_IDLE_MAX`].
     pub(crate) fn remove_idle(&mut self, now: UnixMillis) {
         self.counts.retain(|_, count| {
             Duration::from_millis(now.since_ms(count.last_at)) <= SERIES_IDLE_MAX
@@ -244,10 +241,8 @@ mod tests {
         )]);
     }
 
-    /// `count` adds one alert with the given time, rule and pod. It is always a notice (priority 5)
-    /// from `web-1`, with the tags `a` and `b` and without a namespace.
     #[test]
-    fn labels_match_those_of_falco_exporter_and_a_replayed_alert_counts_once() {
+    fn uses_falco_exporter_labels_and_skips_replayed_alerts() {
         let expected = SeriesLabels {
             rule: "Shell".to_owned(),
             priority: 5,
@@ -258,7 +253,7 @@ mod tests {
             tags: ",a,b,".to_owned(),
         };
 
-        // The alerts at times 1 and 2 are counted, and then replayed as after a crash.
+        // Count two alerts, then replay them to simulate crash recovery.
         let mut table = SeriesTable::default();
         [1, 2, 1, 2]
             .into_iter()
@@ -277,7 +272,7 @@ mod tests {
     }
 
     #[test]
-    fn number_of_series_is_limited_and_no_alert_is_lost() {
+    fn caps_cardinality_without_losing_counts() {
         let mut table = SeriesTable::default();
         let total = SERIES_WITH_OVERFLOW_MAX as u64 + 500;
 
@@ -291,9 +286,9 @@ mod tests {
             );
         }
 
-        // The first `SERIES_MAX` series have all labels. Further series, up to
-        // `SERIES_WITH_OVERFLOW_MAX`, lose the pod but keep the rule. The last 500 new alerts lose
-        // the rule too, and so share one more series.
+        // The first `SERIES_MAX` series are fully labeled. The rest, up to
+        // `SERIES_WITH_OVERFLOW_MAX`, drop the pod but keep the rule. The last 500 new alerts share
+        // a single catch-all series.
         assert_eq!(table.counts.len(), SERIES_WITH_OVERFLOW_MAX + 1);
         assert_eq!(
             table.counts.values().map(|count| count.alerts).sum::<u64>(),
@@ -312,12 +307,12 @@ mod tests {
             2
         );
 
-        // Every alert that has lost a label counts as overflow.
+        // Every alert with a replaced label counts as overflow.
         assert_eq!(table.overflow, total - SERIES_MAX as u64);
     }
 
     #[test]
-    fn inactive_series_expire() {
+    fn idle_series_expire() {
         let mut table = SeriesTable::default();
         count(&mut table, UnixMillis(1), "old", "");
         count(&mut table, UnixMillis(1).plus(SERIES_IDLE_MAX), "new", "");

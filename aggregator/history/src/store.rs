@@ -1,7 +1,7 @@
-//! The history of one node: segments on disk, and the newest alerts in memory.
+//! A member's local history: segments on disk, plus the most recent alerts in memory.
 //!
-//! The newest alerts need no file, because the Raft log has them until the next snapshot. A
-//! snapshot waits until they are in a segment.
+//! Recent alerts don't need to be persisted here because they stay in the Raft log until the next
+//! snapshot, which waits for them to be flushed to a segment.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -18,21 +18,22 @@ use crate::queue::Queue;
 use crate::record::{Cursor, Row, Span};
 use crate::segment::Segments;
 use crate::series::{self, SeriesTable};
-use crate::trim::Removed;
+use crate::trim::TrimStats;
 use crate::{HistoryError, Retention};
 
-/// Name of the directory in `data_dir`.
+/// The history subdirectory of `data_dir`.
 pub const DIRECTORY: &str = "history";
 
-/// Name of the directory with the activity of incidents, in `data_dir` and in a backup.
+/// The incident activity subdirectory of `data_dir` or a backup.
 pub const ACTIVITY_DIRECTORY: &str = "activity";
 
-/// The size limit for the activity is `retention_size` divided by this number. The activity takes
-/// that space in addition to the space of the alerts.
-const ACTIVITY_PARTS: u64 = 8;
+/// Activity is limited to `retention_size` divided by this value, on top of the space used by
+/// alerts.
+const ACTIVITY_SIZE_DIVISOR: u64 = 8;
 
-/// What a store holds. Activity has the form of alerts, so both need the same code. It has a store of
-/// its own, so that no search, archive or metric sees it, and so that it evicts no alert.
+/// The kind of data in a store. Activity is represented as alerts so that both can share code, but
+/// it is stored separately so that it never evicts alerts or shows up in searches, archives or
+/// metrics.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Content {
     Alerts,
@@ -49,12 +50,12 @@ impl Content {
         })
     }
 
-    /// Returns the limits for this content. `configured` are those of the history.
+    /// Derives this store's limits from the configured history retention.
     pub(crate) fn retention(self, configured: Retention) -> Retention {
         match self {
             Self::Alerts => configured,
             Self::Activity => Retention {
-                bytes_max: configured.bytes_max / ACTIVITY_PARTS,
+                bytes_max: configured.bytes_max / ACTIVITY_SIZE_DIVISOR,
                 ..configured
             },
         }
@@ -69,39 +70,38 @@ impl Content {
     }
 }
 
-/// Statistics of the history and its writer.
+/// History and writer statistics.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct HistoryStats {
     pub totals: Totals,
-    /// Alerts in the queue of the writer.
+    /// Alerts waiting in the writer's queue.
     pub queued_records: usize,
-    /// Alerts that became a gap, because the disk failed or the node never had their log entries.
+    /// Alerts skipped because the disk failed or this member never received their log entries.
     pub dropped_records: u64,
     /// Alerts removed because of their age.
     pub expired_records: u64,
     /// Alerts removed because the history was full.
     pub evicted_records: u64,
-    /// Alerts removed from the cache of searches because it was full. They are still in the
-    /// history.
+    /// Alerts evicted from the search cache (not from the history itself).
     pub cache_evictions: u64,
-    /// The sender that lost the most alerts when the history was last full.
+    /// The sender with the most evictions the last time the history was full.
     pub top_sender: Option<Sender>,
     /// Failed writes; the writer retries them.
     pub write_errors: u64,
-    /// Why writes fail, until they succeed again.
+    /// The last write error. Cleared by a successful write.
     pub write_error: Option<String>,
-    /// Changes at least every few seconds while the writer works, also without alerts.
+    /// The writer's heartbeat. Updated at least every few seconds, even when idle.
     pub progress_at: Option<Instant>,
     /// Alerts counted under `other` because there were too many series.
     pub overflow_series_alerts: u64,
 }
 
-/// Totals of the history.
+/// History totals.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Totals {
     /// Number of alerts.
     pub records: u64,
-    /// Size of all files. It excludes the newest alerts, which are only in memory.
+    /// The total size on disk, which excludes recent alerts that are still in memory.
     pub bytes: u64,
     /// Position of the newest alert.
     pub head: Option<Cursor>,
@@ -109,22 +109,22 @@ pub struct Totals {
     pub missing: u64,
 }
 
-/// What the writer, the searches and the replica share.
+/// State shared by the writer, searches and the replica.
 #[derive(Debug)]
 pub(crate) struct Store {
     pub(crate) content: Content,
     pub(crate) segments: Segments,
-    /// The alerts that are in no segment yet.
+    /// Alerts that haven't been written to a segment yet.
     recent: Mutex<BlockWriter>,
     pub(crate) queue: Queue,
     pub(crate) cache: Mutex<AlertCache>,
     pub(crate) series: Mutex<SeriesTable>,
     pub(crate) stats: Mutex<HistoryStats>,
-    /// The time by which the age of alerts is judged; see [`History::set_time`](crate::History).
+    /// The current time for retention purposes. See
+    /// [`History::set_time`](crate::History::set_time).
     pub(crate) time: Mutex<UnixMillis>,
-    /// Makes the lookups of single alerts take turns, because each lookup may read every block.
-    /// Agents cause these lookups, so they have their own permits and do not delay people's
-    /// searches.
+    /// Serializes single-alert lookups, each of which may scan every block. Agents trigger these
+    /// lookups, so a separate semaphore keeps them from delaying user searches.
     pub(crate) lookups: Arc<Semaphore>,
 }
 
@@ -165,7 +165,7 @@ impl Store {
         *self.time.lock()
     }
 
-    /// Adds the next alerts. Returns the number of alerts that are missing before or between them.
+    /// Appends alerts and returns the number missing before or between them.
     pub(crate) fn append(&self, rows: &[Row]) -> u64 {
         let mut recent = self.recent.lock();
         let mut skipped = 0;
@@ -187,8 +187,7 @@ impl Store {
         skipped
     }
 
-    /// Continues after this position, and returns the number of alerts that are missing up to
-    /// there.
+    /// Advances to `latest` and returns the number of alerts skipped.
     pub(crate) fn skip_to(&self, latest: ArchiveCursor) -> u64 {
         let mut recent = self.recent.lock();
         let skipped = Span {
@@ -200,26 +199,25 @@ impl Store {
             return skipped.alerts();
         }
 
-        // The cluster was restored from a backup that is older than the history, and uses these
-        // numbers again.
+        // The cluster was restored from a backup older than the history, so alert numbers are being
+        // reused.
         if skipped.after < latest && skipped.after.number > latest.number {
             recent.extend_to(latest);
         }
         0
     }
 
-    /// Moves the recent alerts from memory to a segment file if there are enough or the oldest is
-    /// overdue for removal, or in any case if `must_flush` is set. Only the writer calls it.
+    /// Flushes recent alerts to disk if they fill a segment, the oldest is overdue for deletion, or
+    /// `must_flush` is set. Only called by the writer.
     pub(crate) fn write(&self, must_flush: bool, now: UnixMillis) -> Result<(), HistoryError> {
         let retention = &self.segments.retention;
         let mut recent = self.recent.lock();
 
-        // `recent` has finished blocks, whose `ends` are their oldest and newest alert, and an open
-        // block with the alerts in `cursors()`.
+        // Check the finished blocks first, then the open block.
         let oldest = recent
             .blocks
             .iter()
-            .find_map(|block| block.summary.ends)
+            .find_map(|block| block.summary.bounds)
             .map(|(oldest, _)| oldest);
         let oldest = oldest.or(recent.cursors().first().copied());
         let is_overdue = oldest.is_some_and(|oldest| retention.is_overdue(oldest.received_at, now));
@@ -237,21 +235,22 @@ impl Store {
             return Ok(());
         }
 
-        // Write the metric series before the segment. After a crash, alerts that are in a segment
-        // are not replayed, so they would otherwise never be counted.
+        // Write the counters before the segment. Alerts in a segment aren't replayed after a crash,
+        // so the reverse order could lose counts.
         let series = self.series.lock().encode();
         self.segments
             .write_file(&self.segments.directory.join(series::FILE_NAME), [&*series])?;
 
-        let _changing = self.segments.changing.lock();
+        let _guard = self.segments.write_lock.lock();
         self.segments.replace(&[], &blocks)?;
         self.recent.lock().blocks.clear();
         Ok(())
     }
 
-    /// Applies the retention, and counts what it has removed.
-    pub(crate) fn trim(&self, now: UnixMillis) -> Result<Removed, HistoryError> {
-        // While the file of the series is replaced, it exists twice.
+    /// Applies retention and updates the statistics.
+    pub(crate) fn trim(&self, now: UnixMillis) -> Result<TrimStats, HistoryError> {
+        // Reserve space for two copies of the series file, since both exist while it is being
+        // replaced.
         let series_bytes = self.series.lock().file_bytes;
         let removed = self.segments.trim(now, 2 * series_bytes)?;
         let mut stats = self.stats.lock();
@@ -261,11 +260,11 @@ impl Store {
         Ok(removed)
     }
 
-    /// Adds the alerts of these blocks that lie in gaps.
+    /// Backfills gaps with alerts from `blocks`.
     pub(crate) fn fill_gaps(&self, blocks: &[Arc<Block>]) -> Result<(), HistoryError> {
-        // The spans of the alerts in memory, and all later ones, are left to the writer.
+        // The writer owns the in-memory spans and everything after them.
         let recent = self.recent.lock();
-        let later = Span {
+        let tail = Span {
             after: recent.span().after,
             through: Span::ALL.through,
         };
@@ -273,7 +272,7 @@ impl Store {
             .blocks
             .iter()
             .map(|block| block.span())
-            .chain([later])
+            .chain([tail])
             .collect();
         drop(recent);
 
@@ -283,14 +282,14 @@ impl Store {
         Ok(())
     }
 
-    /// Whether alerts up to this position are still in the queue of a writer that works.
-    pub(crate) fn awaits(&self, latest: ArchiveCursor) -> bool {
-        let taken = self.recent.lock().span().through;
-        taken.number < latest.number && self.queue.out_of_reach().is_none()
+    /// Whether the writer is healthy but hasn't reached `latest` yet.
+    pub(crate) fn is_catching_up(&self, latest: ArchiveCursor) -> bool {
+        let head = self.recent.lock().span().through;
+        head.number < latest.number && self.queue.unavailable_through().is_none()
     }
 
-    /// Returns all blocks, oldest first. The last one is the open block, which may be empty. The
-    /// file of a block is not deleted while the block is in use.
+    /// Returns all blocks, oldest first, ending with the (possibly empty) open block. Holding a
+    /// block keeps its file from being deleted.
     pub(crate) fn blocks(&self) -> Vec<Arc<Block>> {
         let mut recent = self.recent.lock();
         let open = recent.open_block();
@@ -303,20 +302,19 @@ impl Store {
         let mut blocks = self.segments.blocks();
         blocks.extend_from_slice(&recent.blocks);
         blocks.sort_by_key(|block| block.span());
-        // For a moment, the blocks of a new segment are also in memory.
+        // A new segment's blocks are briefly both on disk and in memory.
         blocks.dedup_by_key(|block| block.span());
         blocks
     }
 
-    /// Returns the spans of the alerts within the retention time that the history lacks, oldest
-    /// first.
+    /// Returns the gaps within the retention period, oldest first.
     pub(crate) fn gaps(&self) -> Vec<Span> {
         self.gaps_until(None)
     }
 
-    /// Like [`Self::gaps`], but also with the alerts that the writer cannot add now.
+    /// Like [`Self::gaps`], but includes alerts that the writer is currently unable to add.
     pub(crate) fn unavailable(&self) -> Vec<Span> {
-        self.gaps_until(self.queue.out_of_reach())
+        self.gaps_until(self.queue.unavailable_through())
     }
 
     fn gaps_until(&self, latest: Option<ArchiveCursor>) -> Vec<Span> {
@@ -331,7 +329,7 @@ impl Store {
         self.segments.retention.gaps_between(spans, self.time())
     }
 
-    /// Computes the [`Totals`] in the statistics again.
+    /// Recomputes the [`Totals`].
     pub(crate) fn update_totals(&self) {
         let segment_bytes: u64 = self
             .segments
@@ -342,8 +340,7 @@ impl Store {
         let bytes = segment_bytes + self.series.lock().file_bytes;
         let missing = self.gaps().iter().map(|gap| gap.alerts()).sum();
 
-        // The newest alerts, in `recent.cursors()`, are not in a finished block yet. `head` is the
-        // position of the newest alert of all.
+        // Include the alerts in the open block.
         let recent = self.recent.lock();
         let blocks = self.finished_blocks(&recent);
         let records = blocks.iter().map(|block| block.summary.rows).sum::<u64>()
@@ -351,7 +348,7 @@ impl Store {
         let newest = blocks
             .iter()
             .rev()
-            .find_map(|block| block.summary.ends)
+            .find_map(|block| block.summary.bounds)
             .map(|(_, newest)| newest);
         let head = recent
             .cursors()

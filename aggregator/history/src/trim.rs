@@ -1,24 +1,24 @@
-//! Applies the retention. Old alerts expire, and when the history is full, the senders that use the
-//! most space lose alerts.
+//! Enforces retention by expiring old alerts and, when the history is full, evicting alerts from
+//! the senders that use the most space.
 
 use std::sync::Arc;
 
 use tiercel_state::{Sender, UnixMillis};
 
 use crate::HistoryError;
-use crate::block::Entry;
+use crate::block::AlertMetadata;
+use crate::quotas::{self, Usage};
 use crate::record::Span;
 use crate::segment::{Segment, Segments};
-use crate::shares::{self, Usage};
 
-/// A segment is not merged with the next one if it is more than this many times as large. Further
-/// small segments will follow, and each merge rewrites both files.
+/// Don't merge a segment that is more than this many times the size of the next one. More small
+/// segments are likely to follow, and every merge rewrites both files.
 const MERGE_RATIO_MAX: u64 = 4;
 
-/// What one run has removed.
+/// The result of a retention pass.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub(crate) struct Removed {
-    /// Alerts above the maximum age.
+pub(crate) struct TrimStats {
+    /// Alerts that exceeded the maximum age.
     pub(crate) expired: u64,
     /// Alerts removed to make room.
     pub(crate) evicted: u64,
@@ -27,31 +27,33 @@ pub(crate) struct Removed {
 }
 
 impl Segments {
-    /// Applies the retention and merges small segments. `other_bytes` is the size of other files of
-    /// the history.
-    pub(crate) fn trim(&self, now: UnixMillis, other_bytes: u64) -> Result<Removed, HistoryError> {
-        let mut removed = Removed::default();
+    /// Applies retention and merges small segments. `other_bytes` is the size of the history's
+    /// non-segment files.
+    pub(crate) fn trim(
+        &self,
+        now: UnixMillis,
+        other_bytes: u64,
+    ) -> Result<TrimStats, HistoryError> {
+        let mut removed = TrimStats::default();
 
-        // Each round makes one change, and then releases the lock for others.
+        // Make one change per iteration, releasing the lock in between.
         loop {
-            let _changing = self.changing.lock();
-            self.remove_damaged_blocks()?;
+            let _guard = self.write_lock.lock();
+            self.remove_corrupt_blocks()?;
             let segments = self.list();
 
-            // Expired alerts are removed first. Then alerts are evicted while the history is too
-            // large. Merging comes last.
+            // Expire first, then evict until the history fits, and finally merge.
             if let Some(segment) = segments
                 .iter()
                 .find(|segment| self.is_overdue(segment, now))
             {
-                let is_kept =
-                    |entry: &Entry| entry.cursor.received_at >= self.retention.oldest_kept(now);
-                removed.expired += self.retain(std::slice::from_ref(segment), is_kept)?;
-            } else if let Some((at, mut excess)) = self.next_eviction(&segments, other_bytes)? {
-                // `excess` has the bytes that each sender must lose in segment `at`. `take`
-                // subtracts an alert from them, and returns false if nothing was left.
+                let keep =
+                    |alert: &AlertMetadata| alert.cursor.received_at >= self.retention.cutoff(now);
+                removed.expired += self.retain(std::slice::from_ref(segment), keep)?;
+            } else if let Some((index, mut excess)) = self.next_eviction(&segments, other_bytes)? {
                 removed.top_sender = excess.largest_sender().cloned();
-                removed.evicted += self.retain(&segments[at..=at], |entry| !excess.take(entry))?;
+                removed.evicted +=
+                    self.retain(&segments[index..=index], |alert| !excess.take(alert))?;
             } else if let Some(pair) = segments
                 .windows(2)
                 .find(|pair| self.can_merge(&pair[0], &pair[1]))
@@ -64,28 +66,28 @@ impl Segments {
         }
     }
 
-    /// Whether the oldest alert of the segment must be removed because of its age.
+    /// Whether the segment's oldest alert is overdue for deletion.
     fn is_overdue(&self, segment: &Segment, now: UnixMillis) -> bool {
-        let ends = segment.blocks.iter().find_map(|block| block.summary.ends);
-        ends.is_some_and(|(oldest, _)| self.retention.is_overdue(oldest.received_at, now))
+        let bounds = segment.blocks.iter().find_map(|block| block.summary.bounds);
+        bounds.is_some_and(|(oldest, _)| self.retention.is_overdue(oldest.received_at, now))
     }
 
-    /// Whether two segments have no gap between them, and are small enough to become one.
+    /// Whether two segments are contiguous and small enough to merge.
     fn can_merge(&self, first: &Segment, second: &Segment) -> bool {
         first.span.through.number == second.span.after.number
             && first.bytes <= MERGE_RATIO_MAX * second.bytes
             && first.bytes + second.bytes <= self.retention.segment_bytes()
     }
 
-    /// If the history is full, chooses the segment to rewrite next: the one that must lose the
-    /// largest fraction of its alerts. Returns its index, and how much each sender must lose in it.
+    /// If the history is full, picks the segment with the largest fraction of data to evict.
+    /// Returns its index and the amount to evict per sender.
     fn next_eviction(
         &self,
         segments: &[Arc<Segment>],
         other_bytes: u64,
     ) -> Result<Option<(usize, Usage)>, HistoryError> {
-        // Room for four segments stays free: a merged segment exists together with the two that it
-        // replaces, and the next segment of the writer can have twice the usual size.
+        // Leave four segments of headroom: a merged segment coexists with the two it replaces, and
+        // the writer's next segment can be twice the usual size.
         let bytes_max = self
             .retention
             .bytes_max
@@ -100,38 +102,36 @@ impl Segments {
             .map(|segment| usage(segment))
             .collect::<Result<Vec<_>, _>>()?;
 
-        // `usages` counts uncompressed bytes, so the limit on disk is scaled to that unit. The
-        // target is an eighth below the limit, so that each rewrite frees enough to be worth its
-        // cost.
+        // Scale the on-disk limit to uncompressed bytes to match `usages`. Aim one-eighth below the
+        // limit so that each rewrite frees enough space to be worthwhile.
         let target_on_disk = bytes_max - bytes_max / 8;
         let total: u64 = usages.iter().map(|usage| usage.total()).sum();
         let total_max = u128::from(total) * u128::from(target_on_disk) / u128::from(bytes);
-        let excess = shares::excess(&usages, total_max.try_into().unwrap_or(u64::MAX));
+        let excess = quotas::excess(&usages, total_max.try_into().unwrap_or(u64::MAX));
 
-        // `excess` has one entry for each segment. Fractions are compared in thousandths. `rev`
-        // makes the oldest segment win a tie.
-        let losers = excess
+        // Compare fractions in thousandths. `rev` breaks ties in favor of the oldest segment.
+        let candidates = excess
             .into_iter()
             .enumerate()
             .filter(|(_, excess)| excess.total() > 0);
-        Ok(losers
+        Ok(candidates
             .rev()
-            .max_by_key(|(at, excess)| excess.total() * 1000 / usages[*at].total()))
+            .max_by_key(|(index, excess)| excess.total() * 1000 / usages[*index].total()))
     }
 
-    /// Rewrites segments with only the alerts that pass `is_kept`. Returns how many were removed.
+    /// Rewrites segments with only the alerts that satisfy `keep`. Returns the number removed.
     fn retain(
         &self,
         old: &[Arc<Segment>],
-        mut is_kept: impl FnMut(&Entry) -> bool,
+        mut keep: impl FnMut(&AlertMetadata) -> bool,
     ) -> Result<u64, HistoryError> {
         let blocks: Vec<_> = old
             .iter()
             .flat_map(|segment| segment.blocks.clone())
             .collect();
         let mut removed = 0;
-        let kept = self.rewrite(&blocks, Span::ALL, |entry| {
-            let is_kept = is_kept(entry);
+        let kept = self.rewrite(&blocks, Span::ALL, |alert| {
+            let is_kept = keep(alert);
             removed += u64::from(!is_kept);
             is_kept
         })?;
@@ -139,15 +139,15 @@ impl Segments {
     }
 }
 
-/// Returns the size of the alerts of each sender in a segment. It is read from disk only once.
+/// Returns a segment's per-sender usage, reading it from disk on first use.
 fn usage(segment: &Segment) -> Result<&Usage, HistoryError> {
     if let Some(usage) = segment.usage.get() {
         return Ok(usage);
     }
     let mut usage = Usage::default();
     for block in &segment.blocks {
-        for entry in block.read(|reader| reader.entries())?.unwrap_or_default() {
-            usage.add(&entry);
+        for alert in block.read(|reader| reader.metadata())?.unwrap_or_default() {
+            usage.add(&alert);
         }
     }
     Ok(segment.usage.get_or_init(|| usage))

@@ -1,4 +1,4 @@
-//! Adds accepted alerts to the history, writes segments and applies the retention.
+//! The history writer, which appends accepted alerts, writes segments and applies retention.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -8,53 +8,52 @@ use tiercel_proto::error::Chain;
 use crate::HistoryError;
 use crate::queue::Work;
 use crate::store::Store;
-use crate::trim::Removed;
+use crate::trim::TrimStats;
 
-/// Number of alerts that are added under one lock. Searches wait for that lock.
-const STEP_ROWS: usize = 256;
+/// The number of alerts to append per lock acquisition. Searches block on the same lock.
+const ROWS_PER_LOCK: usize = 256;
 
-/// How often an idle writer applies the retention.
+/// How often an idle writer applies retention.
 const IDLE_WAIT: Duration = Duration::from_secs(1);
 
-/// Pause between two rounds, which saves a wake-up for each log entry. A search cuts it short.
-const ROUND_PAUSE: Duration = Duration::from_millis(50);
+/// The delay between batches, which avoids a wakeup for every log entry. A search cuts it short.
+const BATCH_DELAY: Duration = Duration::from_millis(50);
 
 /// Delay after a failed write.
-const RETRY_WAIT: Duration = Duration::from_secs(1);
+const RETRY_DELAY: Duration = Duration::from_secs(1);
 
-/// Minimum time between two log messages about evicted alerts.
+/// The minimum interval between eviction log messages.
 const EVICTION_LOG_INTERVAL: Duration = Duration::from_secs(60);
 
-/// Moves alerts from the queue to the history. It normally runs in a thread of its own.
+/// Moves alerts from the queue to the history. Normally runs on a dedicated thread.
 #[derive(Debug)]
 pub struct Writer {
     pub(crate) store: Arc<Store>,
-    /// Time of the last log message about evicted alerts.
-    pub(crate) logged_at: Option<Instant>,
+    pub(crate) eviction_logged_at: Option<Instant>,
 }
 
 impl Writer {
     /// Writes queued alerts until the queue is closed.
     pub(crate) fn run(mut self) {
         loop {
-            let work = self.store.queue.take(ROUND_PAUSE, IDLE_WAIT);
-            self.run_round(&work);
+            let work = self.store.queue.take(BATCH_DELAY, IDLE_WAIT);
+            self.process(&work);
             if work.is_last {
                 return;
             }
         }
     }
 
-    /// Processes the queue without waiting for more alerts. With `must_flush`, all alerts are on
-    /// disk afterwards.
+    /// Drains the queue without waiting for more alerts. If `must_flush` is set, also flushes
+    /// everything to disk.
     pub fn catch_up(&mut self, must_flush: bool) {
         let mut work = self.store.queue.take(Duration::ZERO, Duration::ZERO);
         work.must_flush |= must_flush;
-        self.run_round(&work);
+        self.process(&work);
     }
 
-    fn run_round(&mut self, work: &Work) {
-        for rows in work.rows.chunks(STEP_ROWS) {
+    fn process(&mut self, work: &Work) {
+        for rows in work.rows.chunks(ROWS_PER_LOCK) {
             let skipped = self.store.append(rows);
             self.store.stats.lock().dropped_records += skipped;
             self.write(false);
@@ -72,30 +71,31 @@ impl Writer {
         self.store.queue.finish(work);
     }
 
-    /// Writes the recent alerts if that is due, and applies the retention. A failed write is
-    /// retried until it succeeds or the queue is closed: a broken disk must not block the shutdown.
+    /// Writes recent alerts to disk if needed, and applies retention. A failed write is retried
+    /// until it succeeds. Retries stop when the queue is closed so that a broken disk can't block
+    /// shutdown.
     fn write(&mut self, must_flush: bool) {
         loop {
             let now = self.store.time();
             *self.store.segments.progress_at.lock() = Instant::now();
-            let written = self.store.write(must_flush, now);
-            let must_retry = written.is_err() && !self.store.queue.is_closed();
+            let write_result = self.store.write(must_flush, now);
+            let must_retry = write_result.is_err() && !self.store.queue.is_closed();
 
-            let trimmed = self
+            let trim_result = self
                 .store
                 .trim(now)
                 .map(|removed| self.log_eviction(removed));
-            self.report(written.and(trimmed));
+            self.report(write_result.and(trim_result));
 
             if !must_retry {
                 return;
             }
             self.store.update_totals();
-            std::thread::sleep(RETRY_WAIT);
+            std::thread::sleep(RETRY_DELAY);
         }
     }
 
-    /// Counts a failed write, and logs its error unless that is the same as before.
+    /// Records the result of a write. Repeated errors are counted, but only logged once.
     fn report(&self, result: Result<(), HistoryError>) {
         let error = result.err().map(|error| Chain(&error).to_string());
         self.store.stats.lock().write_errors += u64::from(error.is_some());
@@ -105,12 +105,12 @@ impl Writer {
         }
     }
 
-    fn log_eviction(&mut self, removed: Removed) {
+    fn log_eviction(&mut self, removed: TrimStats) {
         let Some(sender) = removed.top_sender else {
             return;
         };
         if self
-            .logged_at
+            .eviction_logged_at
             .is_none_or(|logged_at| logged_at.elapsed() >= EVICTION_LOG_INTERVAL)
         {
             let evicted = self.store.stats.lock().evicted_records;
@@ -118,9 +118,9 @@ impl Writer {
                 kind = sender.kind.name(),
                 top_sender = &*sender.name,
                 evicted,
-                "history is full, evicted the oldest alerts of its largest senders"
+                "history is full; evicted the oldest alerts from the top senders"
             );
-            self.logged_at = Some(Instant::now());
+            self.eviction_logged_at = Some(Instant::now());
         }
     }
 }

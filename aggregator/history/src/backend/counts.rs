@@ -9,17 +9,17 @@ use tiercel_rest as rest;
 use tiercel_state::{UnixMillis, rfc3339};
 
 use super::{Backend, Resolution};
-use crate::block::columns::{Column, IncidentStates, Part, column_of};
+use crate::block::columns::{Column, IncidentStates, Part, column_for};
 use crate::{HistoryError, Query};
 
-/// Limit for the different values of all fields in one count: about 30 MB.
+/// Maximum number of distinct values across all fields in a facet query (about 30 MB).
 const VALUES_MAX: usize = 200_000;
 
 const SECOND_MS: u64 = 1_000;
 pub(crate) const HOUR_MS: u64 = 3_600 * SECOND_MS;
 pub(super) const DAY_MS: u64 = 24 * HOUR_MS;
 
-/// Lengths of the steps of a histogram, except multiples of a day.
+/// Histogram bucket widths. Wider buckets are a whole number of days.
 const STEPS_MS: [u64; 17] = [
     SECOND_MS,
     2 * SECOND_MS,
@@ -40,25 +40,25 @@ const STEPS_MS: [u64; 17] = [
     DAY_MS,
 ];
 
-/// The baseline of a step is the median of the same hour on this many earlier days.
+/// A bucket's baseline is the median for the same hour over this many previous days.
 const BASELINE_DAYS: u64 = 14;
 
-/// The number of each priority is a byte, so it can index an array of this length.
+/// Priorities are stored as a `u8`, so any value can index an array of this length.
 const PRIORITY_NUMBERS: usize = 256;
 
 /// Selects the fields whose values are counted.
 #[derive(Debug, Clone, Default)]
 pub struct FacetQuery {
     pub fields: Vec<String>,
-    /// A second field. The alerts with each value of `fields` are also counted by its values.
+    /// A second field to break down each value by.
     pub by: Option<String>,
-    /// Only values that begin with this text, ignoring case.
+    /// Only values with this prefix (case-insensitive).
     pub prefix: String,
-    /// Maximum number of values of each field.
+    /// Maximum number of values per field.
     pub top: usize,
 }
 
-/// Parses a value of the column with the fingerprints.
+/// Parses a value from the fingerprint column.
 pub(super) fn fingerprint(value: &Option<Value<'_>>) -> Option<Fingerprint> {
     let Some(Value::Text(text)) = value else {
         return None;
@@ -66,8 +66,8 @@ pub(super) fn fingerprint(value: &Option<Value<'_>>) -> Option<Fingerprint> {
     text.parse().ok()
 }
 
-/// Counts the matching alerts of each priority in at most `steps_max` steps up to `until`. The
-/// baseline is the usual number of alerts in each step: the median of that hour on earlier days.
+/// Counts matching alerts by priority in at most `steps_max` buckets ending at `until`. The
+/// baseline is each bucket's typical count, based on the median for the same hour on previous days.
 pub(super) fn histogram(
     backend: &(impl Backend + ?Sized),
     query: &Query,
@@ -79,7 +79,7 @@ pub(super) fn histogram(
     let since = query.since.map_or(oldest, |since| since.0).min(until.0);
     let step_ms = step_ms(until.0 - since, steps_max);
 
-    // The steps begin at a multiple of their length.
+    // Align buckets to a multiple of their width.
     let from = since - since % step_ms;
     let steps = usize::try_from((until.0 - from).div_ceil(step_ms)).unwrap_or(usize::MAX);
 
@@ -88,14 +88,11 @@ pub(super) fn histogram(
         ..query.clone()
     };
 
-    // Count the alerts of each priority in each step. The first step can begin before the range of
-    // the query, but counts only alerts within that range, so that the total matches the list of
-    // alerts.
+    // The first bucket can start before the query's range, but it only counts alerts within the
+    // range so that the total matches the alert list.
     let mut by_priority = [const { None::<Vec<u64>> }; PRIORITY_NUMBERS];
     let resolution = Some(Resolution { from, step_ms });
 
-    // `count` passes the matching rows of each part of the history. It returns the reason why the
-    // counts are incomplete, if they are.
     let mut reason = backend.count(&query, &["priority"], resolution, &mut |part, rows| {
         let priorities = priorities(&part.column("priority"));
         for row in rows {
@@ -111,32 +108,30 @@ pub(super) fn histogram(
         }
     })?;
 
-    // A baseline needs at least one day of earlier alerts. Hours are counted since 1970.
+    // A baseline needs at least one day of earlier alerts. Hours are numbered from the Unix epoch.
     let first_hour = from.saturating_sub(BASELINE_DAYS * DAY_MS).max(oldest) / HOUR_MS;
     let last_hour = until.0 / HOUR_MS;
     let mut baseline = None;
     if with_baseline && first_hour + 24 <= last_hour {
-        // The latest hour that is needed is the one a day before `last_hour`. It ends where hour
-        // `last_hour - 23` begins.
+        // The last hour needed is `last_hour - 24`, and `until` is exclusive.
         let earlier = Query {
             since: Some(UnixMillis(first_hour * HOUR_MS)),
             until: Some(UnixMillis((last_hour - 23) * HOUR_MS)),
             ..query
         };
-        let (hours, stopped) = count_by_hour(backend, &earlier)?;
-        reason = reason.or(stopped);
+        let (hours, stop_reason) = count_by_hour(backend, &earlier)?;
+        reason = reason.or(stop_reason);
 
-        // The median is that of a whole hour, so it is scaled to the length of a step.
-        let usual = (0..steps as u64).map(|step| {
+        // Scale the hourly median to the bucket width.
+        let typical = (0..steps as u64).map(|step| {
             let hour = (from + step * step_ms) / HOUR_MS;
             median_of_earlier_days(&hours, hour, first_hour) as f64 * step_ms as f64
                 / HOUR_MS as f64
         });
-        baseline = Some(usual.collect());
+        baseline = Some(typical.collect());
     }
 
-    // `by_priority` is indexed by the number of the priority. Priorities without alerts are
-    // omitted.
+    // Omit priorities that have no alerts.
     let alerts = (0..=u8::MAX)
         .zip(by_priority)
         .filter_map(|(number, counts)| Some((priority_name(number), counts?)));
@@ -150,8 +145,8 @@ pub(super) fn histogram(
     })
 }
 
-/// Counts the matching alerts in each hour since 1970. Also returns the reason if some alerts were
-/// not counted.
+/// Counts matching alerts, keyed by hours since the Unix epoch. If the counts are incomplete, also
+/// returns the reason.
 fn count_by_hour(
     backend: &(impl Backend + ?Sized),
     query: &Query,
@@ -161,17 +156,17 @@ fn count_by_hour(
         step_ms: HOUR_MS,
     });
     let mut hours = FxHashMap::default();
-    let stopped = backend.count(query, &[], resolution, &mut |part, rows| {
+    let stop_reason = backend.count(query, &[], resolution, &mut |part, rows| {
         for row in rows {
             let (received_at, ..) = part.keys[row as usize];
             *hours.entry(received_at / HOUR_MS).or_default() += part.alerts(row);
         }
     })?;
-    Ok((hours, stopped))
+    Ok((hours, stop_reason))
 }
 
-/// Returns the median number of alerts at the same hour of the days before `hour`. The hours before
-/// `first_hour` were not counted, so they are left out.
+/// Returns the median alert count for the same hour on previous days, ignoring the uncounted hours
+/// before `first_hour`.
 fn median_of_earlier_days(hours: &FxHashMap<u64, u64>, hour: u64, first_hour: u64) -> u64 {
     let mut counts: Vec<u64> = (1..=BASELINE_DAYS)
         .map_while(|day| hour.checked_sub(24 * day))
@@ -182,42 +177,40 @@ fn median_of_earlier_days(hours: &FxHashMap<u64, u64>, hour: u64, first_hour: u6
     counts.get(counts.len() / 2).copied().unwrap_or_default()
 }
 
-/// Counts how many matching alerts have each value of the wanted fields, and returns the most
-/// frequent values of each field.
+/// Returns each requested field's most frequent values and their alert counts.
 pub(crate) fn facets(
     backend: &(impl Backend + ?Sized),
     query: &Query,
-    wanted: &FacetQuery,
+    facet_query: &FacetQuery,
 ) -> Result<rest::Facets, HistoryError> {
-    // Besides the wanted fields, two more columns are read: the field `by`, which splits each count
-    // further, and the priority, because each value is shown with its most severe priority.
-    let fields = wanted.fields.iter().map(String::as_str);
+    // Also read the priority because each value is reported with its most severe priority.
+    let fields = facet_query.fields.iter().map(String::as_str);
     let columns: Vec<&str> = fields
-        .chain(wanted.by.as_deref())
+        .chain(facet_query.by.as_deref())
         .chain(["priority"])
-        .map(column_of)
+        .map(column_for)
         .collect();
 
     let mut counter = FacetCounter {
-        wanted,
-        prefix: wanted.prefix.to_lowercase(),
+        facet_query,
+        prefix: facet_query.prefix.to_lowercase(),
         alerts: 0,
-        by_field: vec![FxHashMap::default(); wanted.fields.len()],
+        by_field: vec![FxHashMap::default(); facet_query.fields.len()],
         values_left: VALUES_MAX,
     };
-    let stopped = backend.count(query, &columns, None, &mut |part, rows| {
+    let stop_reason = backend.count(query, &columns, None, &mut |part, rows| {
         counter.add(part, &rows, &query.filter.incidents);
     })?;
 
     // The counts are incomplete if the backend stopped early, or if there were too many values.
     let too_many =
-        || format!("the fields have more than {VALUES_MAX} different values; narrow the search");
-    let reason = stopped.or_else(|| (counter.values_left == 0).then(too_many));
-    let facets = wanted
+        || format!("the fields have more than {VALUES_MAX} distinct values; narrow the search");
+    let reason = stop_reason.or_else(|| (counter.values_left == 0).then(too_many));
+    let facets = facet_query
         .fields
         .iter()
         .zip(counter.by_field)
-        .map(|(field, values)| facet(field, values, wanted.top));
+        .map(|(field, values)| facet(field, values, facet_query.top));
     Ok(rest::Facets {
         alerts: counter.alerts,
         facets: facets.collect(),
@@ -226,47 +219,48 @@ pub(crate) fn facets(
     })
 }
 
-/// What [`facets`] has counted so far.
+/// Running totals for [`facets`].
 struct FacetCounter<'a> {
-    wanted: &'a FacetQuery,
-    /// The prefix of the query in lower case.
+    facet_query: &'a FacetQuery,
+    /// The query's prefix, lowercased.
     prefix: String,
     alerts: u64,
-    /// For each field of the query, the count of each value.
+    /// Value counts for each requested field.
     by_field: Vec<FxHashMap<String, Count>>,
-    /// How many further values may be added, in all fields together.
+    /// How many more distinct values can be added across all fields.
     values_left: usize,
 }
 
 impl FacetCounter<'_> {
-    /// Counts the alerts in these rows under their values of each wanted field. If the query has a
-    /// field `by`, each count is also split by the values of that field.
+    /// Adds these rows to each requested field's counts, broken down by the `by` field if there is
+    /// one.
     fn add(&mut self, part: &Part, rows: &[u32], incidents: &IncidentStates) {
         self.alerts += rows.iter().map(|row| part.alerts(*row)).sum::<u64>();
         let priorities = priorities(&part.column("priority"));
-        let by_field = self.wanted.by.as_deref();
-        let by_column = by_field.map(|name| part.values_of(name, incidents));
+        let by_field = self.facet_query.by.as_deref();
+        let by_column = by_field.map(|name| part.field_values(name, incidents));
 
-        for (field, counts) in self.wanted.fields.iter().zip(&mut self.by_field) {
-            let column = part.values_of(field, incidents);
+        for (field, counts) in self.facet_query.fields.iter().zip(&mut self.by_field) {
+            let column = part.field_values(field, incidents);
 
-            // Count by the indexes of the values first, so that each distinct pair (value, `by`
-            // value) is converted to text only once.
+            // Count by value index first so that each distinct pair is only converted to strings
+            // once.
             let pairs = count_pairs(part, &column, by_column.as_ref(), &priorities, rows);
 
-            // A list, such as the tags, has several texts, and the alerts count for each of them.
-            // `values_left` limits the number of different values over all fields.
+            // For list values such as tags, an alert counts toward every item.
             for ((value_index, by_index), (alerts, priority)) in pairs {
-                let by_texts = match (by_field, &by_column) {
-                    (Some(name), Some(column)) => texts(name, &column.values[by_index as usize]),
+                let by_values = match (by_field, &by_column) {
+                    (Some(name), Some(column)) => {
+                        to_strings(name, &column.values[by_index as usize])
+                    }
                     _ => Vec::new(),
                 };
-                for text in texts(field, &column.values[value_index as usize]) {
+                for text in to_strings(field, &column.values[value_index as usize]) {
                     if !self.prefix.is_empty() && !text.to_lowercase().starts_with(&self.prefix) {
                         continue;
                     }
                     if let Some(count) = entry_if_room(counts, text, &mut self.values_left) {
-                        count.add(alerts, priority, &by_texts, &mut self.values_left);
+                        count.add(alerts, priority, &by_values, &mut self.values_left);
                     }
                 }
             }
@@ -274,31 +268,34 @@ impl FacetCounter<'_> {
     }
 }
 
-/// Returns the length of the steps that divide a time range into at most `steps_max`.
+/// Picks a bucket width that divides the range into at most `steps_max` buckets.
 fn step_ms(range_ms: u64, steps_max: u64) -> u64 {
-    // The first step can begin before the range.
-    let least = range_ms.div_ceil(steps_max.saturating_sub(1).max(1));
+    // Reserve one bucket because the first can start before the range.
+    let step_ms_min = range_ms.div_ceil(steps_max.saturating_sub(1).max(1));
     STEPS_MS
         .into_iter()
-        .find(|step| *step >= least)
-        .unwrap_or_else(|| least.next_multiple_of(DAY_MS))
+        .find(|step| *step >= step_ms_min)
+        .unwrap_or_else(|| step_ms_min.next_multiple_of(DAY_MS))
 }
 
-/// The alerts with one value of a field.
+/// Totals for one field value.
 #[derive(Debug, Clone, Default)]
 struct Count {
     alerts: u64,
-    /// The number of the most severe priority.
+    /// The most severe priority, as a number.
     priority: Option<u8>,
-    /// The same alerts by the values of [`FacetQuery::by`].
+    /// The breakdown by [`FacetQuery::by`].
     by: FxHashMap<String, u64>,
 }
 
 impl Count {
-    fn add(&mut self, alerts: u64, priority: u8, by_texts: &[String], values_left: &mut usize) {
+    fn add(&mut self, alerts: u64, priority: u8, by_values: &[String], values_left: &mut usize) {
         self.alerts += alerts;
-        self.priority = Some(self.priority.map_or(priority, |known| known.min(priority)));
-        for text in by_texts {
+        self.priority = Some(
+            self.priority
+                .map_or(priority, |current| current.min(priority)),
+        );
+        for text in by_values {
             if let Some(count) = entry_if_room(&mut self.by, text.clone(), values_left) {
                 *count += alerts;
             }
@@ -306,20 +303,19 @@ impl Count {
     }
 }
 
-/// Returns the count of a value, and creates it if the value is new. `left` is how many more values
-/// may be added; if it is 0, a new value returns `None`.
+/// Returns a value's counter. A new value is inserted only if the `remaining` budget allows it.
 fn entry_if_room<'m, T: Default>(
     counts: &'m mut FxHashMap<String, T>,
     text: String,
-    left: &mut usize,
+    remaining: &mut usize,
 ) -> Option<&'m mut T> {
     if !counts.contains_key(&text) {
-        *left = left.checked_sub(1)?;
+        *remaining = remaining.checked_sub(1)?;
     }
     Some(counts.entry(text).or_default())
 }
 
-/// Returns the number of the priority of each row, or `u8::MAX` if the row has none.
+/// Returns each row's numeric priority, or `u8::MAX` if it is missing.
 pub(super) fn priorities(column: &Column<'_>) -> Vec<u8> {
     let number = |value: &Option<Value<'_>>| match value {
         Some(Value::Unsigned(number)) => u8::try_from(*number).unwrap_or(u8::MAX),
@@ -327,7 +323,7 @@ pub(super) fn priorities(column: &Column<'_>) -> Vec<u8> {
     };
     let by_value: Vec<u8> = column.values.iter().map(number).collect();
     column
-        .numbers
+        .value_ids
         .iter()
         .map(|value| by_value[*value as usize])
         .collect()
@@ -340,8 +336,8 @@ fn priority_name(number: u8) -> String {
         .to_owned()
 }
 
-/// Counts the alerts in these rows by their pair of values in `column` and `by`. The keys of the
-/// result are the numbers of both values, and each count comes with its most severe priority.
+/// Maps each pair of value indexes in `column` and `by` to its alert count and most severe
+/// priority.
 fn count_pairs(
     part: &Part,
     column: &Column<'_>,
@@ -351,10 +347,10 @@ fn count_pairs(
 ) -> FxHashMap<(u32, u32), (u64, u8)> {
     let mut counts = FxHashMap::default();
     for (row, alerts_in_row) in rows.iter().map(|row| (*row as usize, part.alerts(*row))) {
-        if column.numbers[row] == 0 {
+        if column.value_ids[row] == 0 {
             continue;
         }
-        let values = (column.numbers[row], by.map_or(0, |by| by.numbers[row]));
+        let values = (column.value_ids[row], by.map_or(0, |by| by.value_ids[row]));
         let (alerts, priority) = counts.entry(values).or_insert((0, u8::MAX));
         *alerts += alerts_in_row;
         *priority = priorities[row].min(*priority);
@@ -362,8 +358,8 @@ fn count_pairs(
     counts
 }
 
-/// Returns a value as text, or the different items of a list: an alert counts once for each.
-pub(super) fn texts(field: &str, value: &Option<Value<'_>>) -> Vec<String> {
+/// Converts a value to strings: one for a scalar, or one per distinct item for a list.
+pub(super) fn to_strings(field: &str, value: &Option<Value<'_>>) -> Vec<String> {
     match value {
         None => Vec::new(),
         Some(Value::List(items)) => Vec::from_iter(BTreeSet::from_iter(

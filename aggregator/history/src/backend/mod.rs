@@ -1,4 +1,4 @@
-//! Where searches find alerts: in the files of this node, or in a database.
+//! The search interface shared by the local history and external databases.
 
 pub(crate) mod counts;
 pub(crate) mod tallies;
@@ -16,25 +16,24 @@ use self::tallies::{FindingCounts, IncidentCounts, Occurrences, Variant};
 use super::block::columns::Part;
 use super::{Cursor, FacetQuery, Filter, HistoryAlert, HistoryError, Page, Query};
 
-/// A callback that gets a part of the history and the indexes of its matching rows.
+/// A callback that receives a [`Part`] and the indexes of its matching rows.
 pub(super) type Visit<'a> = dyn FnMut(&Part, Vec<u32>) + 'a;
 
-/// The precision of times that a count needs.
+/// The timestamp precision that an aggregation needs.
 #[derive(Debug, Clone, Copy)]
 pub struct Resolution {
-    /// The start of the first step, in milliseconds since 1970. Earlier alerts need only their
-    /// hour.
+    /// Start of the first bucket, in Unix milliseconds. Earlier alerts only need hourly precision.
     pub(super) from: u64,
-    /// Length of the steps.
+    /// Bucket width.
     pub(super) step_ms: u64,
 }
 
-/// Stored alerts. All functions can take seconds, so call them where blocking is permitted.
+/// A searchable alert store. Any method can block for several seconds.
 pub trait Backend: Debug + Send + Sync {
-    /// Permits for searches that run at the same time; others wait.
+    /// Returns the semaphore that limits concurrent searches.
     fn permits(&self) -> &'static Semaphore;
 
-    /// Whether the values of matching alerts are sent over a network, so that a count needs a
+    /// Whether matching values are sent over the network, in which case aggregations should use a
     /// narrow filter.
     fn is_remote(&self) -> bool {
         false
@@ -47,7 +46,7 @@ pub trait Backend: Debug + Send + Sync {
     /// Returns one page of the alerts that match the query.
     fn query(&self, query: &Query) -> Result<Page, HistoryError>;
 
-    /// Returns the alerts with these IDs that exist and match the filter.
+    /// Looks up alerts by ID, skipping any that don't exist or don't match the filter.
     fn find(
         &self,
         alert_ids: &[AlertId],
@@ -60,13 +59,13 @@ pub trait Backend: Debug + Send + Sync {
     /// Returns when the oldest alert was received.
     fn oldest_at(&self) -> Result<Option<UnixMillis>, HistoryError>;
 
-    /// Describes the alerts in the period of the query that are not available now.
+    /// Describes any alerts in the query's time range that are currently unavailable.
     fn missing(&self, _: &Query) -> Option<String> {
         None
     }
 
-    /// Calls `visit` with the columns of all matching alerts. Without a resolution, times are not
-    /// needed. Returns the reason if some alerts were not counted.
+    /// Calls `visit` with the columns of all matching alerts. `resolution` is `None` if timestamps
+    /// aren't needed. If the scan is incomplete, returns the reason.
     fn count(
         &self,
         query: &Query,
@@ -75,8 +74,8 @@ pub trait Backend: Debug + Send + Sync {
         visit: &mut Visit<'_>,
     ) -> Result<Option<String>, HistoryError>;
 
-    /// Counts the matching alerts by their combination of values in `fields`. Also returns whether
-    /// all alerts were read.
+    /// Counts matching alerts per distinct combination of `fields`. Also returns whether all alerts
+    /// were read.
     fn variants(
         &self,
         query: &Query,
@@ -85,7 +84,7 @@ pub trait Backend: Debug + Send + Sync {
         tallies::variants(self, query, fields)
     }
 
-    /// Counts the matching alerts of each finding. Also returns whether all alerts were read.
+    /// Counts matching alerts per finding. Also returns whether all alerts were read.
     fn findings(
         &self,
         query: &Query,
@@ -94,7 +93,7 @@ pub trait Backend: Debug + Send + Sync {
         tallies::findings(self, query, now)
     }
 
-    /// Counts the matching alerts of each incident. Also returns whether all alerts were read.
+    /// Counts matching alerts per incident. Also returns whether all alerts were read.
     fn incidents(
         &self,
         query: &Query,
@@ -105,19 +104,18 @@ pub trait Backend: Debug + Send + Sync {
     /// Counts the matching alerts that mention each of the caller's artifacts, such as files or
     /// addresses. Also returns whether all alerts were read.
     ///
-    /// `thing` maps the name and the value of one of `fields` to the caller's index of the artifact
-    /// that the value names, if any.
+    /// `find_artifact` maps a field name and value to a caller-defined artifact index.
     fn occurrences(
         &self,
         query: &Query,
         fields: &[&str],
-        thing: &dyn Fn(&str, &str) -> Option<usize>,
+        find_artifact: &dyn Fn(&str, &str) -> Option<usize>,
     ) -> Result<(HashMap<usize, Occurrences>, bool), HistoryError> {
-        tallies::occurrences(self, query, fields, thing)
+        tallies::occurrences(self, query, fields, find_artifact)
     }
 
-    /// Counts alerts in at most `steps_max` steps up to `until`, and compares with the previous
-    /// days if `with_baseline` is set.
+    /// Counts alerts in at most `steps_max` buckets ending at `until`, optionally with a baseline
+    /// from previous days.
     fn histogram(
         &self,
         query: &Query,
@@ -128,8 +126,12 @@ pub trait Backend: Debug + Send + Sync {
         counts::histogram(self, query, until, steps_max, with_baseline)
     }
 
-    /// Counts alerts by the values of fields.
-    fn facets(&self, query: &Query, wanted: &FacetQuery) -> Result<rest::Facets, HistoryError> {
-        counts::facets(self, query, wanted)
+    /// Counts alerts by field value.
+    fn facets(
+        &self,
+        query: &Query,
+        facet_query: &FacetQuery,
+    ) -> Result<rest::Facets, HistoryError> {
+        counts::facets(self, query, facet_query)
     }
 }

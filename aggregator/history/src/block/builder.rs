@@ -1,4 +1,4 @@
-//! Collects alerts in blocks.
+//! Batches alerts into blocks.
 
 use std::sync::Arc;
 
@@ -12,48 +12,49 @@ use super::values::{self, LIST, LIST_END, TEXT, UNSIGNED};
 use super::{Block, Details, Summary, id_hash};
 use crate::record::{Row, Span, StoredOutcome};
 
-/// Limit for the alerts of a block. A larger block needs fewer bytes for each alert, but reading
-/// one alert decompresses the whole block.
+/// Maximum number of alerts per block. Larger blocks compress better, but reading one alert
+/// decompresses the whole block.
 pub(crate) const ROWS_MAX: usize = 4_096;
 
-/// Limit for the size of the alerts of a block before compression. Tags can be in two columns, and
-/// even then a block must fit into a message between members.
+/// Maximum uncompressed size of a block's alerts. A block must fit in a single message between
+/// members, even when tags are stored in two columns.
 pub(crate) const BYTES_MAX: usize = 3 << 20;
 
-/// Limit for rows times columns, because senders choose the names of their fields.
+/// Maximum number of cells (rows times columns) per block. Senders control field names, so the
+/// number of columns is otherwise unbounded.
 const CELLS_MAX: usize = 256 * ROWS_MAX;
 
-/// Turns alerts into blocks, in the order of the history.
+/// Packs alerts into blocks in history order.
 #[derive(Debug)]
 pub(crate) struct BlockWriter {
-    /// The blocks that are complete.
+    /// Finished blocks.
     pub(crate) blocks: Vec<Arc<Block>>,
     open: OpenBlock,
     bytes_max: usize,
 }
 
-/// The block to which alerts are being added.
+/// The block currently being filled.
 #[derive(Debug, Default)]
 struct OpenBlock {
     span: Span,
     cursors: Vec<ArchiveCursor>,
-    /// The senders of the alerts, each with its index in the order of appearance.
+    /// Maps each sender to its index, in order of first appearance.
     senders: FxHashMap<Sender, usize>,
-    /// Index of the sender, priority and size of each alert.
+    /// Each alert's sender index, priority and size.
     usage: Vec<(usize, u8, usize)>,
-    /// The IDs of the incidents as text, which takes long to compute for each alert.
-    incident_texts: FxHashMap<AlertId, String>,
-    ids: Vec<u8>,
+    /// Caches formatted incident IDs, which are expensive to format for every alert.
+    incident_id_cache: FxHashMap<AlertId, String>,
+    id_hashes: Vec<u8>,
     details: Vec<u8>,
     columns: ColumnsBuilder,
     bytes: usize,
-    /// The encoded block, kept for searches until the next alert is added.
+    /// The encoded block, cached for searches until the next alert is added.
     encoded: Option<Arc<Block>>,
 }
 
 impl BlockWriter {
-    /// Creates a writer for the alerts after a position. A block is complete when its alerts have
-    /// about `bytes_max` before compression.
+    /// Creates a writer for the alerts that follow `after`. Each block is finished at roughly
+    /// `bytes_max` uncompressed bytes.
     pub(crate) fn new(after: ArchiveCursor, bytes_max: usize) -> Self {
         Self {
             blocks: Vec::new(),
@@ -62,17 +63,17 @@ impl BlockWriter {
         }
     }
 
-    /// The span of the block that is not complete yet.
+    /// Returns the open block's span.
     pub(crate) fn span(&self) -> Span {
         self.open.span
     }
 
-    /// The positions of the alerts in the block that is not complete yet.
+    /// Returns the positions of the alerts in the open block.
     pub(crate) fn cursors(&self) -> &[ArchiveCursor] {
         &self.open.cursors
     }
 
-    /// Encodes the block that is not complete yet, with the alerts that it has now.
+    /// Returns an encoded snapshot of the open block.
     pub(crate) fn open_block(&mut self) -> Arc<Block> {
         let block = self
             .open
@@ -82,18 +83,18 @@ impl BlockWriter {
         Arc::clone(self.open.encoded.insert(block))
     }
 
-    /// Adds the next alert, and returns it decoded. An alert that cannot be decoded becomes a gap.
+    /// Appends an alert and returns its decoded form. An alert that can't be decoded becomes a gap.
     pub(crate) fn push<'a>(&mut self, row: &'a Row) -> Option<AlertView<'a>> {
         let Some(alert) = AlertView::decode(&row.body) else {
             // The alert was parsed before it was proposed, so this is a bug. It must not block
             // later alerts.
-            tracing::error!(alert = %row.alert_id, "failed to decode alert, skipped");
+            tracing::error!(alert = %row.alert_id, "skipping alert that failed to decode");
             self.jump_to(row.cursor);
             return None;
         };
 
         let rows = self.open.cursors.len();
-        let cells = rows * (self.open.columns.columns() + alert.fields.len());
+        let cells = rows * (self.open.columns.column_count() + alert.fields.len());
         if rows >= ROWS_MAX || cells > CELLS_MAX || self.open.bytes >= self.bytes_max {
             self.finish_block();
         }
@@ -103,14 +104,14 @@ impl BlockWriter {
         Some(alert)
     }
 
-    /// Extends the span of the open block up to this position. Alerts in the added range that were
-    /// not pushed count as removed by the retention, and not as a gap.
+    /// Extends the open block's span to `through`. Alerts in that range that weren't pushed are
+    /// treated as removed by retention, not as a gap.
     pub(crate) fn extend_to(&mut self, through: ArchiveCursor) {
         self.open.span.through = through;
         self.open.encoded = None;
     }
 
-    /// Continues after this position, and leaves a gap if alerts lie in between.
+    /// Starts a new block after this position, leaving a gap for any skipped alerts.
     pub(crate) fn jump_to(&mut self, after: ArchiveCursor) {
         self.finish_block();
         self.open = OpenBlock::after(after);
@@ -143,22 +144,22 @@ impl OpenBlock {
             .push((sender, alert.priority.number(), row.size()));
         self.bytes += row.size();
         self.cursors.push(row.cursor);
-        self.ids.extend(id_hash(&row.alert_id).to_le_bytes());
+        self.id_hashes.extend(id_hash(&row.alert_id).to_le_bytes());
 
-        let message = alert.priority.message_of(alert.output);
+        let message = alert.priority.strip_output_prefix(alert.output);
         let details = Details {
             alert_id: row.alert_id,
             seen: row.seen,
             time: alert.time,
-            output_start: &alert.output[..alert.output.len() - message.len()],
-            outcome: StoredOutcome::of(&row.outcome),
+            output_prefix: &alert.output[..alert.output.len() - message.len()],
+            outcome: StoredOutcome::from_outcome(&row.outcome),
             processes: &row.processes,
         };
-        postcard::to_io(&details, &mut self.details).expect("a vector accepts all bytes");
+        postcard::to_io(&details, &mut self.details).expect("writing to a Vec cannot fail");
         self.push_columns(row, alert, message);
     }
 
-    /// Adds the searchable values of an alert as a new row to the columns of the block.
+    /// Appends an alert's searchable values to the block's columns.
     fn push_columns(&mut self, row: &Row, alert: &AlertView<'_>, message: &str) {
         let columns = &mut self.columns;
         columns.add_row();
@@ -180,24 +181,25 @@ impl OpenBlock {
             values::put_display(bytes, TEXT, row.fingerprint)
         });
         columns.set(Property::Tags, |bytes| {
-            values::put_texts(bytes, alert.tags.iter().copied())
+            values::put_text_list(bytes, alert.tags.iter().copied())
         });
 
-        // The tactics are the tags that begin with `mitre_`, without this prefix.
         let tactics = alert
             .tags
             .iter()
             .filter_map(|tag| tag.strip_prefix("mitre_"));
-        columns.set(Property::Tactic, |bytes| values::put_texts(bytes, tactics));
+        columns.set(Property::Tactic, |bytes| {
+            values::put_text_list(bytes, tactics)
+        });
 
         // Only some alerts have the following columns.
         if let AlertOutcome::Notified { receivers } = &row.outcome {
             columns.set(Property::Notified, |bytes| {
-                values::put_texts(bytes, receivers.iter().map(|receiver| &**receiver))
+                values::put_text_list(bytes, receivers.iter().map(|receiver| &**receiver))
             });
         }
         if !row.processes.is_empty() {
-            // The list has the sender, and then the PID and the start time of each process.
+            // The list contains the sender, followed by each process's PID and start time.
             columns.set(Property::Processes, |bytes| {
                 bytes.push(LIST);
                 values::put_text(bytes, &row.sender.name);
@@ -211,7 +213,7 @@ impl OpenBlock {
         }
         if let Some(incident) = row.incident {
             let text = self
-                .incident_texts
+                .incident_id_cache
                 .entry(incident)
                 .or_insert_with(|| incident.to_string());
             columns.set_field(INCIDENT, |bytes| values::put_text(bytes, text));
@@ -225,7 +227,7 @@ impl OpenBlock {
             });
         }
 
-        // The message comes last, because it refers to the values of the fields.
+        // Set the message last because it references field values.
         columns.set_message(message);
     }
 
@@ -234,9 +236,9 @@ impl OpenBlock {
         senders.sort_unstable_by_key(|(_, index)| **index);
         let senders: Vec<_> = senders.into_iter().map(|(sender, _)| sender).collect();
         let usage =
-            postcard::to_stdvec(&(senders, &self.usage)).expect("lists have a known length");
+            postcard::to_stdvec(&(senders, &self.usage)).expect("usage list should serialize");
 
-        let ends = self
+        let bounds = self
             .cursors
             .first()
             .copied()
@@ -244,12 +246,12 @@ impl OpenBlock {
         let summary = Summary {
             span: self.span,
             rows: self.cursors.len() as u64,
-            ends,
+            bounds,
         };
         let cursors = super::encode_cursors(&self.cursors);
         Block::encode(
             summary,
-            [&cursors, &usage, &self.ids, &self.details],
+            [&cursors, &usage, &self.id_hashes, &self.details],
             self.columns.encode(),
         )
     }

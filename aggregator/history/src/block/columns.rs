@@ -1,9 +1,9 @@
-//! Columns: the values of many alerts by field. Each different value is stored once, so conditions
-//! test it once.
+//! Dictionary-encoded columns. Each distinct value is stored once, so a condition only has to test
+//! it once.
 //!
-//! A *row* is one alert. An encoded column has a number of 16 bits for each row, first all low
-//! bytes and then all high bytes. The different [values](super::values) follow. The number of a row
-//! selects its value: 1 is the first value, and 0 means that the alert does not have the field.
+//! A *row* is one alert. An encoded column starts with a 16-bit value ID per row (all the low
+//! bytes, then all the high bytes), followed by the distinct [values](super::values). IDs start at
+//! 1; 0 means that the alert doesn't have the field.
 
 use std::collections::HashMap;
 use std::hash::BuildHasher as _;
@@ -19,34 +19,34 @@ use tiercel_detection::search::{self, SearchField, WORD_SEPARATORS};
 use super::values::{self, END, FIELD, LIST, LIST_END, TEXT, UNSIGNED};
 use crate::record::{Cursor, Key};
 
-/// Column with the agent, and PID and start time of the process and its ancestors.
+/// The agent name, followed by the PID and start time of the process and each of its ancestors.
 pub(crate) const PROCESSES: &str = "\0processes";
 
-// Names of the columns that are not output fields. They begin with a zero byte, so that they do not
-// collide with an output field of the same name, which other programs can send.
+// Built-in column names start with a NUL byte so that they can't collide with output fields sent by
+// third-party programs.
 pub(crate) const OUTPUT: &str = "\0output";
 pub(crate) const TACTIC: &str = "\0tactic";
 pub(crate) const OUTCOME: &str = "\0outcome";
 pub(crate) const NOTIFIED: &str = "\0notified";
 pub(crate) const FINGERPRINT: &str = "\0fingerprint";
 
-/// Column with the ID of the incident. It is stored among the output fields, and only in blocks
-/// where an alert has an incident.
+/// The incident ID. Stored alongside the output fields, and only in blocks where at least one alert
+/// belongs to an incident.
 pub(crate) const INCIDENT: &str = "\0incident";
 
-/// Column with the names of the ancestors of the process, from the output fields and the processes
-/// of an alert. It is not stored, but computed for a search.
+/// Ancestor process names. This column isn't stored; it is computed at search time from the alert's
+/// output fields and processes.
 pub(crate) const ANCESTORS: &str = "\0ancestors";
 
-/// Whether a column after the properties is no output field.
+/// Whether this is a built-in column that sits among the output fields.
 pub(super) fn is_hidden(name: &str) -> bool {
     name == INCIDENT || name == ANCESTORS
 }
 
-/// Stands for the searchable texts of an alert other than its message and its host name.
+/// A pseudo-column for all searchable text except the message and hostname.
 pub(crate) const OTHER_TEXT: &str = "\0text";
 
-/// The first columns of each part. Those of output fields follow.
+/// The fixed columns at the start of every part, ahead of the output fields.
 pub(super) const PROPERTIES: [&str; 11] = [
     "priority",
     "source",
@@ -61,7 +61,7 @@ pub(super) const PROPERTIES: [&str; 11] = [
     "tags",
 ];
 
-/// Indexes of [`PROPERTIES`]. A search for a text reads `Output` and all later columns.
+/// Indexes into [`PROPERTIES`]. Full-text search reads every column from `Output` onward.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Property {
     Priority,
@@ -77,46 +77,46 @@ pub(super) enum Property {
     Tags,
 }
 
-/// A reference in a message has twelve bits for the index of a column.
+/// Field references in a message use a 12-bit column index.
 const REFERENCED_COLUMNS_MAX: usize = 1 << 12;
 
-/// Limit for the fields of an alert, and for the `=` signs in its message, that are checked for
-/// references. Each field is compared at each sign.
+/// The maximum number of fields, and of `=` signs in the message, to check for references. The cost
+/// is quadratic because every field is compared at every `=`.
 const REFERENCES_MAX: usize = 128;
 
-/// Collects the columns of at most 65,535 alerts.
+/// Builds the columns for up to 65,535 alerts.
 #[derive(Debug)]
 pub(crate) struct ColumnsBuilder {
     rows: usize,
     columns: Vec<ColumnBuilder>,
-    /// Indexes of the columns of output fields.
+    /// Column indexes by output field name.
     fields: FxHashMap<String, usize>,
-    /// The fields of the current alert to which its message can refer.
-    last_fields: Vec<FieldText>,
+    /// The fields that the current alert's message can reference.
+    current_fields: Vec<FieldText>,
 }
 
-/// Where the text of a field is.
+/// The location of a field's text.
 #[derive(Debug)]
 struct FieldText {
-    /// The index among all columns.
+    /// An index into `ColumnsBuilder::columns`.
     column: usize,
-    /// The range in the `values` of that column, which is never empty.
+    /// A nonempty range in the column's `values`.
     range: Range<usize>,
-    /// A copy of the first byte, which rules most fields out without a look at their columns.
+    /// Cached so that most fields can be ruled out without touching their columns.
     first_byte: u8,
 }
 
 #[derive(Debug, Default)]
 struct ColumnBuilder {
     name: String,
-    /// The number of the value of each row.
-    numbers: Vec<u16>,
-    /// The different values, encoded.
+    /// Each row's value ID.
+    value_ids: Vec<u16>,
+    /// The distinct values, encoded.
     values: Vec<u8>,
-    /// Number of different values.
-    count: u16,
-    /// Number and offset of values by their hash. After a collision, a value is stored twice.
-    known: FxHashMap<u64, (u16, usize)>,
+    distinct_count: u16,
+    /// Maps a value's hash to its ID and offset. A collision only causes a value to be stored
+    /// twice.
+    by_hash: FxHashMap<u64, (u16, usize)>,
 }
 
 impl Default for ColumnsBuilder {
@@ -129,19 +129,18 @@ impl Default for ColumnsBuilder {
             rows: 0,
             columns: columns.into(),
             fields: FxHashMap::default(),
-            last_fields: Vec::new(),
+            current_fields: Vec::new(),
         }
     }
 }
 
 impl ColumnsBuilder {
-    /// Begins the next alert.
     pub(crate) fn add_row(&mut self) {
         self.rows += 1;
-        self.last_fields.clear();
+        self.current_fields.clear();
     }
 
-    pub(super) fn columns(&self) -> usize {
+    pub(super) fn column_count(&self) -> usize {
         self.columns.len()
     }
 
@@ -164,11 +163,11 @@ impl ColumnsBuilder {
             return;
         };
 
-        // Remember where the text is, without its type byte, so that the message can refer to it.
+        // Record where the text is (skipping the type byte) so that the message can reference it.
         let is_text = value.len() > 1 && self.columns[index].values[value.start] != LIST;
-        let has_room = index < REFERENCED_COLUMNS_MAX && self.last_fields.len() < REFERENCES_MAX;
+        let has_room = index < REFERENCED_COLUMNS_MAX && self.current_fields.len() < REFERENCES_MAX;
         if is_text && !is_hidden(name) && has_room {
-            self.last_fields.push(FieldText {
+            self.current_fields.push(FieldText {
                 column: index,
                 range: value.start + 1..value.end,
                 first_byte: self.columns[index].values[value.start + 1],
@@ -176,15 +175,13 @@ impl ColumnsBuilder {
         }
     }
 
-    /// Sets the message of the current alert. Call it after the fields are set.
+    /// Sets the current alert's message. Must be called after setting the fields.
     ///
-    /// A message repeats the values of the fields. Where such a value follows `=` and ends before
-    /// one of [`WORD_SEPARATORS`], it is replaced by a reference to its column. What remains is the
-    /// same for most alerts of a rule, and is therefore stored once.
-    #[expect(clippy::cast_possible_truncation, reason = "the index has twelve bits")]
+    /// Messages repeat field values. A value that appears between `=` and one of the
+    /// [`WORD_SEPARATORS`] is replaced with a reference to its column. The remaining text is
+    /// identical for most alerts from the same rule, so it is only stored once.
+    #[expect(clippy::cast_possible_truncation, reason = "the index fits in 12 bits")]
     pub(super) fn set_message(&mut self, message: &str) {
-        // The first columns are the fixed properties, among them the message. The columns of the
-        // output fields follow.
         let (properties, fields) = self.columns.split_at_mut(PROPERTIES.len());
         let is_word_end = |byte: Option<&u8>| {
             byte.is_none_or(|byte| WORD_SEPARATORS.contains(&char::from(*byte)))
@@ -194,23 +191,23 @@ impl ColumnsBuilder {
             bytes.push(TEXT);
             let mut rest = message.as_bytes();
 
-            // Each round copies the message up to and including the next `=`.
+            // Each iteration copies the message up to and including the next `=`.
             for _ in 0..REFERENCES_MAX {
                 let Some(before) = memchr(b'=', rest).and_then(|at| rest.split_off(..=at)) else {
                     break;
                 };
                 bytes.extend_from_slice(before);
 
-                // Find the longest value of a field that follows the `=`.
-                let candidates = self.last_fields.iter().filter(|field| {
+                // Find the longest field value that follows the `=`.
+                let candidates = self.current_fields.iter().filter(|field| {
                     let values = || &fields[field.column - PROPERTIES.len()].values;
                     rest.first() == Some(&field.first_byte)
                         && is_word_end(rest.get(field.range.len()))
                         && rest.starts_with(&values()[field.range.clone()])
                 });
 
-                // A reference is the byte `FIELD` and the index of the column, in two halves of six
-                // bits. With 0x80, neither half is an ASCII character or a type byte.
+                // A reference is the `FIELD` byte followed by the column index in two 6-bit halves.
+                // Setting the high bit keeps either half from looking like ASCII or a type byte.
                 if let Some(field) = candidates.max_by_key(|field| field.range.len()) {
                     bytes.extend([
                         FIELD,
@@ -224,34 +221,34 @@ impl ColumnsBuilder {
         });
     }
 
-    /// Sets a column from a database, which returns each value as a list of texts.
-    pub(crate) fn set_texts(&mut self, name: &str, texts: &[String]) {
-        if texts.is_empty() {
+    /// Sets a column from a database result, where every value is a list of strings.
+    pub(crate) fn set_strings(&mut self, name: &str, strings: &[String]) {
+        if strings.is_empty() {
             return;
         }
 
-        let is_list = texts.len() > 1;
+        let is_list = strings.len() > 1;
         let put = |bytes: &mut Vec<u8>| {
             bytes.extend(is_list.then_some(LIST));
-            for (at, text) in texts.iter().enumerate() {
-                let is_number = name == "priority" || (name == PROCESSES && at > 0);
+            for (index, text) in strings.iter().enumerate() {
+                let is_number = name == "priority" || (name == PROCESSES && index > 0);
                 values::put_display(bytes, if is_number { UNSIGNED } else { TEXT }, text);
             }
             bytes.extend(is_list.then_some(LIST_END));
         };
 
-        match PROPERTIES.iter().position(|known| *known == name) {
+        match PROPERTIES.iter().position(|property| *property == name) {
             Some(index) => drop(self.columns[index].set(self.rows, put)),
             None => self.set_field(name, put),
         }
     }
 
-    /// Returns the names and the encoded columns.
+    /// Returns each column's name and encoded bytes.
     pub(crate) fn encode(&self) -> impl Iterator<Item = (String, Vec<u8>)> {
         self.columns.iter().map(|column| {
             let mut bytes = vec![0; 2 * self.rows];
-            for (row, number) in column.numbers.iter().enumerate() {
-                [bytes[row], bytes[self.rows + row]] = number.to_le_bytes();
+            for (row, id) in column.value_ids.iter().enumerate() {
+                [bytes[row], bytes[self.rows + row]] = id.to_le_bytes();
             }
             bytes.extend_from_slice(&column.values);
             (column.name.clone(), bytes)
@@ -260,58 +257,55 @@ impl ColumnsBuilder {
 }
 
 impl ColumnBuilder {
-    /// Gives the last of `rows` rows the value that `put` writes. Each distinct value is stored
-    /// once in `values`, and rows refer to it by a number. Returns where the value is in `values`,
-    /// or `None` if the row already has a value.
+    /// Sets the last row to the value written by `put`. Returns the value's range in `values`, or
+    /// `None` if the row was already set.
     fn set(&mut self, rows: usize, put: impl FnOnce(&mut Vec<u8>)) -> Option<Range<usize>> {
-        // `numbers` has, for each row, the number of its value.
-        if self.numbers.len() == rows {
+        if self.value_ids.len() == rows {
             return None;
         }
 
-        // The value is appended first, and removed again if it is known. That needs no allocation.
+        // To avoid an allocation, append the value first and remove it if it's a duplicate.
         let start = self.values.len();
         put(&mut self.values);
         self.values.push(END);
         let (old, new) = self.values.split_at(start);
         let length = new.len() - 1; // Without `END`.
 
-        // `known` has the number and the offset of each value by its hash. Numbers begin at 1.
-        // If two values have the same hash, the later one replaces the entry.
-        let (number, offset) = self
-            .known
+        // On a hash collision, the newer value replaces the entry.
+        let (id, offset) = self
+            .by_hash
             .entry(FxBuildHasher.hash_one(new))
             .or_insert((0, start));
 
-        // A new hash has the offset `start`, so its slice of `old` is empty and does not match.
-        let is_known = old[*offset..].starts_with(new);
-        if is_known {
+        // A new entry's offset is `start`, so its slice of `old` is empty and can't match.
+        let is_duplicate = old[*offset..].starts_with(new);
+        if is_duplicate {
             self.values.truncate(start);
         } else {
-            self.count += 1;
-            *number = self.count;
+            self.distinct_count += 1;
+            *id = self.distinct_count;
             *offset = start;
         }
 
-        // Earlier rows without this field get the number 0.
-        self.numbers.resize(rows - 1, 0);
-        self.numbers.push(*number);
+        // Earlier rows that don't have this field get ID 0.
+        self.value_ids.resize(rows - 1, 0);
+        self.value_ids.push(*id);
         Some(*offset..*offset + length)
     }
 }
 
-/// Status and assignee of an incident, which can change after its alerts were stored.
+/// An incident's status and assignee, which can change after its alerts are stored.
 #[derive(Debug, Clone)]
 pub struct IncidentState {
     pub status: &'static str,
     pub assignee: Option<Text>,
 }
 
-/// The current state of each incident, by the text of its ID.
+/// The current state of each incident, keyed by ID.
 pub type IncidentStates = HashMap<String, IncidentState>;
 
 /// Returns the column that contains a property or an output field.
-pub(crate) fn column_of(name: &str) -> &str {
+pub(crate) fn column_for(name: &str) -> &str {
     match name {
         "output" => OUTPUT,
         "tactic" => TACTIC,
@@ -325,55 +319,54 @@ pub(crate) fn column_of(name: &str) -> &str {
 }
 
 /// Returns the names of the columns that [`Part::search_column`] uses.
-pub(crate) fn names_of(field: &SearchField) -> Vec<&str> {
+pub(crate) fn required_columns(field: &SearchField) -> Vec<&str> {
     if field.text().is_some() {
         return vec![OUTPUT, "hostname", OTHER_TEXT];
     }
     if field.is_label() {
         vec![field.name()]
     } else {
-        vec![column_of(field.name())]
+        vec![column_for(field.name())]
     }
 }
 
-/// The columns that a search has read of one block, or of one result of a database.
+/// The columns that a search read from one block or one database result.
 #[derive(Debug)]
 pub struct Part {
-    /// Positions of the alerts. The index is the row in all columns.
+    /// Alert positions, indexed by row.
     pub(crate) keys: Vec<Key>,
-    /// Number of alerts in each row; empty if each row is one.
+    /// The number of alerts in each row. Empty if each row is a single alert.
     pub(crate) alerts: Vec<u64>,
-    /// The position of the oldest alert in each row, where `keys` has the newest. Empty if each row
-    /// is one alert.
+    /// The position of each row's oldest alert (`keys` holds the newest). Empty if each row is a
+    /// single alert.
     pub(crate) oldest: Vec<Key>,
-    /// Names and encoded columns, see [`ColumnsBuilder::encode`]. Columns that were not read are
-    /// empty.
+    /// The output of [`ColumnsBuilder::encode`]. Columns that weren't read are empty.
     pub(crate) columns: Vec<(String, Vec<u8>)>,
 }
 
 /// The values of one field.
 #[derive(Debug)]
 pub(crate) struct Column<'a> {
-    /// The different values. Index 0 is `None`, for the rows without the field.
+    /// The distinct values. Index 0 is `None`, for rows that don't have the field.
     pub(crate) values: Vec<Option<Value<'a>>>,
-    /// The index of the value of each row.
-    pub(crate) numbers: Vec<u32>,
+    /// Each row's index into `values`.
+    pub(crate) value_ids: Vec<u32>,
 }
 
 impl Column<'_> {
     pub(crate) fn value(&self, row: u32) -> Option<&Value<'_>> {
-        self.values[self.numbers[row as usize] as usize].as_ref()
+        self.values[self.value_ids[row as usize] as usize].as_ref()
     }
 }
 
 /// A column whose values are still encoded.
 #[derive(Debug)]
 pub(super) struct Cells<'a> {
-    /// The low byte of the number of each row.
+    /// The low byte of each row's value ID.
     low: &'a [u8],
-    /// The high byte of the number of each row.
+    /// The high byte of each row's value ID.
     high: &'a [u8],
-    /// The different values. Index 0 is empty, for the rows without the field.
+    /// The distinct values. Index 0 is empty, for rows that don't have the field.
     values: Vec<&'a [u8]>,
 }
 
@@ -393,24 +386,23 @@ impl<'a> Cells<'a> {
 
     /// Returns the encoded value of a row, which is empty if the alert does not have the field.
     pub(super) fn get(&self, row: usize) -> &'a [u8] {
-        let number = self
+        let id = self
             .low
             .get(row)
             .zip(self.high.get(row))
             .map(|(low, high)| u16::from_le_bytes([*low, *high]));
-        number
-            .and_then(|number| self.values.get(usize::from(number)).copied())
+        id.and_then(|id| self.values.get(usize::from(id)).copied())
             .unwrap_or_default()
     }
 }
 
-/// Appends the message of an alert, with each reference replaced by the value of its field.
+/// Appends an alert's message, expanding its field references.
 fn put_message(message: &mut Vec<u8>, columns: &[Cells<'_>], row: usize) {
     let mut rest = columns[Property::Output as usize]
         .get(row)
         .get(1..)
         .unwrap_or_default();
-    while let Some((text, [_, high, low, later @ ..])) =
+    while let Some((text, [_, high, low, tail @ ..])) =
         memchr(FIELD, rest).map(|at| rest.split_at(at))
     {
         let field = columns.get(usize::from(high & 0x3f) << 6 | usize::from(low & 0x3f));
@@ -420,7 +412,7 @@ fn put_message(message: &mut Vec<u8>, columns: &[Cells<'_>], row: usize) {
                 .and_then(|field| field.get(row).get(1..))
                 .unwrap_or_default(),
         );
-        rest = later;
+        rest = tail;
     }
     message.extend_from_slice(rest);
 }
@@ -437,8 +429,8 @@ impl Part {
         self.alerts.get(row as usize).copied().unwrap_or(1)
     }
 
-    /// Returns the positions of the oldest and the newest alert in a row.
-    pub(crate) fn ends(&self, row: u32) -> [Cursor; 2] {
+    /// Returns the positions of the oldest and newest alerts in a row.
+    pub(crate) fn bounds(&self, row: u32) -> [Cursor; 2] {
         let newest = self.keys[row as usize];
         [
             self.oldest.get(row as usize).copied().unwrap_or(newest),
@@ -454,27 +446,26 @@ impl Part {
             .collect()
     }
 
-    /// Returns a column that was read; all values are missing if no alert has the field.
+    /// Decodes a column. If no alert has the field, every value is missing.
     pub(crate) fn column(&self, name: &str) -> Column<'_> {
         let rows = 0..self.keys.len();
 
-        // Messages refer to other columns, so each row gets its own value, put together here.
-        // Index 0 of `values` is reserved for a missing value, so the rows are numbered from 1.
+        // Messages reference other columns, so each row needs its own expanded value. IDs start at
+        // 1 because 0 means missing.
         if name == OUTPUT {
             let columns = self.cells();
             let messages = rows.map(|row| Some(Value::owned(message(&columns, row))));
-            let numbers = (1..).take(self.keys.len()).collect();
+            let value_ids = (1..).take(self.keys.len()).collect();
             return Column {
                 values: std::iter::once(None).chain(messages).collect(),
-                numbers,
+                value_ids,
             };
         }
 
-        // A column stores each different value once, and for each row the number of its value.
         let bytes = self
             .columns
             .iter()
-            .find(|(known, _)| known == name)
+            .find(|(column_name, _)| column_name == name)
             .map(|(_, bytes)| &**bytes);
         let cells = Cells::new(bytes.unwrap_or_default(), rows.len());
         let values: Vec<_> = cells
@@ -483,30 +474,32 @@ impl Part {
             .map(|value| values::search_value(value))
             .collect();
 
-        // Map each stored number to itself, or to 0 if searches treat its value as missing (an
-        // empty list, for example).
-        let renumbered = Vec::from_iter(
+        // Remap an ID to 0 if searches treat its value as missing (an empty list, for example).
+        let remapped = Vec::from_iter(
             values
                 .iter()
                 .zip(0..)
-                .map(|(value, number)| value.as_ref().map_or(0, |_| number)),
+                .map(|(value, id)| value.as_ref().map_or(0, |_| id)),
         );
 
-        // The number of each row's value is stored as a low and a high byte, in two separate lists.
-        let mut numbers = vec![0; rows.len()];
-        for (number, (low, high)) in numbers.iter_mut().zip(cells.low.iter().zip(cells.high)) {
-            *number = renumbered
+        let mut value_ids = vec![0; rows.len()];
+        for (id, (low, high)) in value_ids.iter_mut().zip(cells.low.iter().zip(cells.high)) {
+            *id = remapped
                 .get(usize::from(u16::from_le_bytes([*low, *high])))
                 .copied()
                 .unwrap_or(0);
         }
-        Column { values, numbers }
+        Column { values, value_ids }
     }
 
     /// Returns the values of a property or an output field. Status and assignee are not stored, so
     /// they are looked up in `incidents`.
-    pub(crate) fn values_of<'a>(&'a self, name: &str, incidents: &'a IncidentStates) -> Column<'a> {
-        let column = self.column(column_of(name));
+    pub(crate) fn field_values<'a>(
+        &'a self,
+        name: &str,
+        incidents: &'a IncidentStates,
+    ) -> Column<'a> {
+        let column = self.column(column_for(name));
         if name != "status" && name != "assignee" {
             return column;
         }
@@ -524,7 +517,7 @@ impl Part {
         });
         Column {
             values: values.collect(),
-            numbers: column.numbers,
+            value_ids: column.value_ids,
         }
     }
 
@@ -534,29 +527,29 @@ impl Part {
         field: &SearchField,
         incidents: &'a IncidentStates,
     ) -> Column<'a> {
-        // A full-text search is treated as a field that exists only in the rows with this text.
+        // Treat a full-text search as a field that exists only in matching rows.
         if let Some(text) = field.text() {
             let is_found = self.find_text(text, field.words());
             return Column {
                 values: vec![None, Some(Value::Bool(true))],
-                numbers: is_found.into_iter().map(u32::from).collect(),
+                value_ids: is_found.into_iter().map(u32::from).collect(),
             };
         }
 
-        let Column { values, numbers } = if field.is_label() {
+        let Column { values, value_ids } = if field.is_label() {
             self.column(field.name())
         } else {
-            self.values_of(field.name(), incidents)
+            self.field_values(field.name(), incidents)
         };
         let values = values.into_iter().map(|value| field.convert(value));
         Column {
             values: values.collect(),
-            numbers,
+            value_ids,
         }
     }
 
-    /// Returns for each row whether it contains the text. `words` has the words of the text, and is
-    /// empty if the text is a single word.
+    /// Returns whether each row contains `text`. `words` holds the individual words of a phrase,
+    /// and is empty for a single-word search.
     fn find_text(&self, text: &Regex, words: &[Regex]) -> Vec<bool> {
         // Only rows that have every word can contain the text.
         let mut candidates: Vec<usize> = (0..self.keys.len()).collect();
@@ -568,7 +561,7 @@ impl Part {
             }
         }
 
-        // A single word cannot span a placeholder (see below), so the stored values decide.
+        // A single word can't span a field reference, so searching the stored values is enough.
         let mut is_found = self.find_in_values(text);
         if words.is_empty() {
             return is_found;
@@ -578,9 +571,8 @@ impl Part {
             return is_found;
         }
 
-        // A stored message has placeholders for the values of its fields (see `set_message`), and a
-        // text of several words can span such a placeholder. So the full message is rebuilt and
-        // searched for the remaining candidates.
+        // A phrase can span a field reference (see `set_message`), so expand and search the
+        // remaining candidates' messages.
         let columns = self.cells();
         let mut message = Vec::new();
         for row in candidates {
@@ -591,7 +583,7 @@ impl Part {
         is_found
     }
 
-    /// Returns for each row whether one of its searchable values contains the text.
+    /// Returns whether each row has a searchable value that contains `text`.
     fn find_in_values(&self, text: &Regex) -> Vec<bool> {
         let mut rows = vec![false; self.keys.len()];
         let searchable = self.columns[Property::Output as usize..]
@@ -605,8 +597,8 @@ impl Part {
 
             let (low, high) = bytes.split_at(rows.len().min(bytes.len()));
             for (is_found, (low, high)) in rows.iter_mut().zip(low.iter().zip(high)) {
-                let number = usize::from(u16::from_le_bytes([*low, *high]));
-                *is_found |= has_text.get(number) == Some(&true);
+                let id = usize::from(u16::from_le_bytes([*low, *high]));
+                *is_found |= has_text.get(id) == Some(&true);
             }
             if !rows.contains(&false) {
                 break;
@@ -616,13 +608,12 @@ impl Part {
     }
 }
 
-/// Returns for each distinct value, indexed by its number, whether it contains the text. Returns
-/// `None` if no value does. All values are searched in one pass, which is faster than searching
-/// each.
+/// Returns whether each distinct value contains `text`, indexed by value ID, or `None` if there are
+/// no matches. A single pass over the buffer is faster than searching each value separately.
 fn values_with_text(values: &[u8], text: &Regex) -> Option<Vec<bool>> {
     let mut match_end = Some(text.shortest_match(values)?);
 
-    // Number 0 is the missing value.
+    // ID 0 is the missing value.
     let mut has_text = vec![false];
     for value_end in memchr_iter(END, values) {
         let is_found = match_end.is_some_and(|match_end| match_end <= value_end);

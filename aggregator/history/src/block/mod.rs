@@ -1,8 +1,8 @@
-//! Blocks: some thousand alerts in compressed columns. A block is what is searched, verified, lost
-//! and copied between members.
+//! A block stores a few thousand alerts as compressed columns. It is the unit of search,
+//! verification, data loss and replication between members.
 //!
-//! A block consists of [`MAGIC`], length and CRC-32 of its header as little-endian `u32`, the
-//! [`Header`] in postcard, and the sections that the header lists.
+//! The layout is [`MAGIC`], the header's length and CRC-32 as little-endian `u32`s, the
+//! postcard-encoded [`Header`], and then the sections listed in the header.
 
 mod builder;
 pub(crate) mod columns;
@@ -19,7 +19,7 @@ use bytes::Bytes;
 use prost::Message as _;
 use serde::{Deserialize, Serialize};
 use tiercel_alert::{Alert, FieldValue, Priority, Text, Timestamp};
-use tiercel_detection::search::names_ancestor;
+use tiercel_detection::search::is_ancestor_name_field;
 use tiercel_proto::{AlertId, v1};
 use tiercel_state::{ArchiveAlert, ArchiveCursor, Sender, UnixMillis};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
@@ -31,48 +31,48 @@ use self::columns::{
 use crate::HistoryError;
 use crate::record::{Cursor, Span, StoredOutcome};
 
-/// Begins each block, so that the next block can be found after damaged bytes.
+/// Marks the start of each block so that readers can resynchronize after corrupt data.
 pub(crate) const MAGIC: [u8; 8] = *b"\xf5TIERCEL";
 
-/// The format of blocks. Raise it when the content of a block changes.
+/// The block format version. Bump it whenever a block's contents change.
 pub(crate) const FORMAT: u32 = 6;
 
-/// Higher levels of zstd save little, because the columns have removed most repetitions.
+/// Higher zstd levels gain little because the column encoding already removes most redundancy.
 const COMPRESSION_LEVEL: i32 = 1;
 
-/// Shorter sections are stored without compression.
+/// Sections up to this size are stored uncompressed.
 const UNCOMPRESSED_BYTES_MAX: usize = 64;
 
-// Indexes into `Header::lists`. Each list has one item for each alert.
-/// The position of the alert.
+// Indexes into `Header::lists`. Each list has one item per alert.
+/// Alert positions.
 const CURSORS: usize = 0;
-/// Its sender, priority and size.
+/// Each alert's sender, priority and size.
 const USAGE: usize = 1;
-/// The hash of its ID.
+/// Alert ID hashes.
 const ID_HASHES: usize = 2;
-/// Its [`Details`].
+/// Each alert's [`Details`].
 const DETAILS: usize = 3;
 
-/// What is kept in memory of each block.
+/// The block metadata that is kept in memory.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Summary {
-    /// The block has all alerts of this span, except those that the retention has removed.
+    /// The block contains every alert in this span that retention hasn't removed.
     pub(crate) span: Span,
     pub(crate) rows: u64,
-    /// The oldest and the newest alert.
-    pub(crate) ends: Option<(ArchiveCursor, ArchiveCursor)>,
+    /// The positions of the oldest and newest alerts.
+    pub(crate) bounds: Option<(ArchiveCursor, ArchiveCursor)>,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
 struct Header {
     format: u32,
     summary: Summary,
-    /// The lists [`CURSORS`], [`USAGE`], [`ID_HASHES`] and [`DETAILS`].
+    /// The [`CURSORS`], [`USAGE`], [`ID_HASHES`] and [`DETAILS`] lists.
     lists: [Section; 4],
     columns: Vec<(String, Section)>,
 }
 
-/// Where a list or a column is in a block.
+/// The location of a list or column within a block.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
 struct Section {
     /// The offset from the end of the header.
@@ -83,14 +83,14 @@ struct Section {
     checksum: u32,
 }
 
-/// The parts of an alert that no search tests, and that therefore have no column.
+/// Alert data that isn't searchable and therefore has no column.
 #[derive(Debug, Serialize, Deserialize)]
 struct Details<'a> {
     alert_id: AlertId,
     seen: u64,
     time: u64,
-    /// Time and priority before the message.
-    output_start: &'a str,
+    /// The time and priority that precede the message.
+    output_prefix: &'a str,
     #[serde(borrow)]
     outcome: StoredOutcome<'a>,
     /// An encoded [`v1::AlertProcesses`].
@@ -98,14 +98,14 @@ struct Details<'a> {
     processes: &'a [u8],
 }
 
-/// Writes a slice at once. By default, Serde would write each byte separately.
+/// Serializes a slice in a single call. By default, Serde writes each byte separately.
 fn as_bytes<S: serde::Serializer>(bytes: &[u8], serializer: S) -> Result<S::Ok, S::Error> {
     serializer.serialize_bytes(bytes)
 }
 
-/// What the retention needs to know of an alert to decide whether it is kept.
+/// The metadata that retention uses to decide whether to keep an alert.
 #[derive(Debug)]
-pub(crate) struct Entry {
+pub(crate) struct AlertMetadata {
     pub(crate) cursor: ArchiveCursor,
     pub(crate) sender: Sender,
     pub(crate) priority: Priority,
@@ -113,7 +113,7 @@ pub(crate) struct Entry {
     pub(crate) size: u64,
 }
 
-/// A file of blocks. Once it is obsolete, it is deleted as soon as no search uses it.
+/// A file of blocks. Once obsolete, it is deleted when the last search releases it.
 #[derive(Debug)]
 pub(crate) struct BlockFile {
     pub(crate) path: PathBuf,
@@ -131,26 +131,25 @@ impl Drop for BlockFile {
     }
 }
 
-/// Where the bytes of a block are.
+/// Where a block is stored.
 #[derive(Debug, Clone)]
 pub(crate) enum Location {
     Memory(Bytes),
-    /// A file, and the offset of the block in it.
+    /// A file and the block's offset within it.
     File(Arc<BlockFile>, u64),
 }
 
-/// A handle to a block. Its alerts are read on demand, with [`Block::read`].
+/// A handle to a block. Its alerts are read on demand with [`Block::read`].
 #[derive(Debug)]
 pub(crate) struct Block {
     pub(crate) summary: Summary,
     pub(crate) length: u64,
     location: Location,
-    is_damaged: AtomicBool,
+    is_corrupt: AtomicBool,
 }
 
 impl Block {
-    /// Creates a block in memory: magic bytes, length and checksum of the header, the header, and
-    /// then a compressed section for each list and each column.
+    /// Encodes a block in memory, with one section per list and column.
     fn encode(
         summary: Summary,
         lists: [&[u8]; 4],
@@ -171,8 +170,8 @@ impl Block {
             lists,
             columns,
         };
-        let header = postcard::to_stdvec(&header).expect("lists have a known length");
-        let length = u32::try_from(header.len()).expect("a block has a few megabytes");
+        let header = postcard::to_stdvec(&header).expect("block header should serialize");
+        let length = u32::try_from(header.len()).expect("header length should fit in a u32");
 
         let bytes = [
             &MAGIC[..],
@@ -182,19 +181,19 @@ impl Block {
             &sections.bytes,
         ]
         .concat();
-        Self::at(summary, bytes.len() as u64, Location::Memory(bytes.into()))
+        Self::new(summary, bytes.len() as u64, Location::Memory(bytes.into()))
     }
 
-    pub(crate) fn at(summary: Summary, length: u64, location: Location) -> Self {
+    pub(crate) fn new(summary: Summary, length: u64, location: Location) -> Self {
         Self {
             summary,
             length,
             location,
-            is_damaged: AtomicBool::new(false),
+            is_corrupt: AtomicBool::new(false),
         }
     }
 
-    /// Reads the header of a block that has at most `length_max` bytes.
+    /// Reads a block's header. Fails if the block is longer than `length_max` bytes.
     pub(crate) fn open(location: Location, length_max: u64) -> io::Result<Self> {
         let reader = Reader::open(&location, length_max)?;
         let summary = reader.header.summary;
@@ -202,13 +201,13 @@ impl Block {
         if length > length_max {
             return Err(ErrorKind::UnexpectedEof.into());
         }
-        Ok(Self::at(summary, length, location))
+        Ok(Self::new(summary, length, location))
     }
 
     /// Verifies a block from another member.
     pub(crate) fn decode(bytes: Bytes) -> io::Result<Self> {
         let reader = Reader::open(&Location::Memory(bytes.clone()), bytes.len() as u64)?;
-        Ok(Self::at(
+        Ok(Self::new(
             reader.header.summary,
             reader.length(),
             Location::Memory(reader.verify()?),
@@ -219,23 +218,23 @@ impl Block {
         self.summary.span
     }
 
-    /// Whether the retention has removed none of its alerts.
+    /// Returns whether the block still has every alert in its span.
     pub(crate) fn is_complete(&self) -> bool {
         self.summary.rows == self.span().alerts()
     }
 
-    pub(crate) fn is_damaged(&self) -> bool {
-        self.is_damaged.load(Ordering::Relaxed)
+    pub(crate) fn is_corrupt(&self) -> bool {
+        self.is_corrupt.load(Ordering::Relaxed)
     }
 
-    /// Opens the block and calls `read`. Returns `None` if the block turns out to be damaged. From
-    /// then on, its span is a gap.
+    /// Opens the block and calls `read`. Returns `None` if the block is corrupt, after which its
+    /// span is treated as a gap.
     pub(crate) fn read<T>(
         &self,
         read: impl FnOnce(&mut Reader) -> io::Result<T>,
     ) -> Result<Option<T>, HistoryError> {
         let result = Reader::open(&self.location, self.length).and_then(|mut reader| {
-            // The block on disk must still be the one whose summary and length are in memory.
+            // Check that the block on disk still matches the in-memory metadata.
             if reader.header.summary != self.summary || reader.length() != self.length {
                 return Err(invalid("the file was replaced"));
             }
@@ -251,13 +250,13 @@ impl Block {
         } else {
             PathBuf::new()
         };
-        if !is_damage(&error) {
+        if !is_corruption(&error) {
             return Err(HistoryError::file(&path, error));
         }
 
-        // The block is marked as damaged, and the damage is logged only the first time.
-        if !self.is_damaged.swap(true, Ordering::Relaxed) {
-            tracing::error!(path = %path.display(), %error, alerts = self.summary.rows, "a block of the history is damaged");
+        // Log each corrupt block only once.
+        if !self.is_corrupt.swap(true, Ordering::Relaxed) {
+            tracing::error!(path = %path.display(), %error, alerts = self.summary.rows, "history block is corrupt");
         }
         Ok(None)
     }
@@ -270,7 +269,7 @@ struct SectionWriter {
 }
 
 impl SectionWriter {
-    /// Appends a section, compressed if that makes it smaller.
+    /// Appends a section, compressing it if that saves space.
     fn add(&mut self, raw: &[u8]) -> Section {
         let compressed = match &mut self.compressor {
             Some(compressor) if raw.len() > UNCOMPRESSED_BYTES_MAX => compressor.compress(raw).ok(),
@@ -292,8 +291,9 @@ impl SectionWriter {
     }
 }
 
-/// Whether an error means that the data is lost, unlike too many open files, for example.
-pub(crate) fn is_damage(error: &io::Error) -> bool {
+/// Returns whether an error indicates data loss rather than a transient failure such as too many
+/// open files.
+pub(crate) fn is_corruption(error: &io::Error) -> bool {
     const EIO: i32 = 5;
     [
         ErrorKind::InvalidData,
@@ -308,7 +308,7 @@ fn invalid(error: impl ToString) -> io::Error {
     io::Error::new(ErrorKind::InvalidData, error.to_string())
 }
 
-/// Returns a short hash of an ID, by which an alert is found without decoding its block.
+/// Returns a short hash for looking up an alert by ID without decoding its block.
 pub(crate) fn id_hash(id: &AlertId) -> u32 {
     let lane = u64::from(id.generation.0) << 8 | u64::from(id.lane.number());
     let hash = xxh3_64_with_seed(
@@ -318,10 +318,10 @@ pub(crate) fn id_hash(id: &AlertId) -> u32 {
     u32::try_from(hash >> 32).unwrap_or_default()
 }
 
-/// Encodes each position as its difference from the previous one, which compresses better.
+/// Delta-encodes the positions so that they compress better.
 fn encode_cursors(cursors: &[ArchiveCursor]) -> Vec<u8> {
     let mut last = [0; 4];
-    let differences = cursors.iter().map(|cursor| {
+    let deltas = cursors.iter().map(|cursor| {
         let next = [
             cursor.received_at.0,
             cursor.log_index,
@@ -329,9 +329,9 @@ fn encode_cursors(cursors: &[ArchiveCursor]) -> Vec<u8> {
             cursor.number,
         ];
         let last = std::mem::replace(&mut last, next);
-        std::array::from_fn(|at| next[at].wrapping_sub(last[at]).cast_signed())
+        std::array::from_fn(|i| next[i].wrapping_sub(last[i]).cast_signed())
     });
-    postcard::to_stdvec(&differences.collect::<Vec<[i64; 4]>>()).expect("lists have a known length")
+    postcard::to_stdvec(&deltas.collect::<Vec<[i64; 4]>>()).expect("cursor deltas should serialize")
 }
 
 /// An opened [`Location`].
@@ -356,50 +356,51 @@ impl Source {
     }
 }
 
-/// Reads the sections of a block. Everything that it returns has matched its checksum.
+/// Reads a block's sections. All returned data is verified against its checksum.
 pub(crate) struct Reader {
     source: Source,
     header: Header,
-    /// Where the header ends.
+    /// The offset of the first byte after the header.
     start: usize,
     decompressor: zstd::bulk::Decompressor<'static>,
 }
 
 impl Reader {
-    /// Opens a block, and reads and verifies its header. A header longer than `length_max` is
-    /// damaged.
+    /// Opens a block and verifies its header. A header longer than `length_max` is treated as
+    /// corrupt.
     fn open(location: &Location, length_max: u64) -> io::Result<Self> {
         let source = match location {
             Location::Memory(bytes) => Source::Memory(bytes.clone()),
             Location::File(file, offset) => Source::File(File::open(&file.path)?, *offset),
         };
 
-        // The magic bytes are followed by length and checksum of the header, with four bytes each.
+        // The magic bytes are followed by the header's length and checksum, four bytes each.
         let prefix = source.read(0, MAGIC.len() + 8)?;
         let [.., length, checksum] = *prefix.as_chunks::<4>().0 else {
             return Err(ErrorKind::UnexpectedEof.into());
         };
         let length = u32::from_le_bytes(length);
         if !prefix.starts_with(&MAGIC) || u64::from(length) > length_max {
-            return Err(invalid("no block begins here"));
+            return Err(invalid("invalid block header"));
         }
 
-        let header = checked(
+        let header = verify_checksum(
             source.read(prefix.len(), length as usize)?,
             u32::from_le_bytes(checksum),
         )?;
 
-        // The format comes first in the header, because the layout of the rest depends on it.
+        // The format version comes first because it determines the rest of the layout.
         let (format, _) = postcard::take_from_bytes::<u32>(&header).map_err(invalid)?;
         if format != FORMAT {
             let hint = if format > FORMAT {
                 "install a newer release"
             } else {
-                "move the directory away to start without these alerts"
+                "move the directory elsewhere to start without these alerts"
             };
-            let text =
-                format!("it has format {format}, but this release reads format {FORMAT}; {hint}");
-            return Err(io::Error::other(text));
+            let message = format!(
+                "found format {format}, but this release only supports format {FORMAT}; {hint}"
+            );
+            return Err(io::Error::other(message));
         }
 
         let start = prefix.len() + header.len();
@@ -423,14 +424,14 @@ impl Reader {
         (self.start + self.sections().map(|section| section.length).sum::<usize>()) as u64
     }
 
-    /// Verifies the checksums of all sections, and returns the bytes of the whole block.
+    /// Verifies every section's checksum and returns the block's raw bytes.
     pub(crate) fn verify(&self) -> io::Result<Bytes> {
         let bytes = self
             .source
             .read(0, usize::try_from(self.length()).map_err(invalid)?)?;
         let copy = Source::Memory(bytes.clone());
         for section in self.sections() {
-            checked(
+            verify_checksum(
                 copy.read(self.start + section.offset, section.length)?,
                 section.checksum,
             )?;
@@ -440,7 +441,7 @@ impl Reader {
 
     /// Reads, verifies and decompresses a section.
     fn section(&mut self, section: Section) -> io::Result<Vec<u8>> {
-        let bytes = checked(
+        let bytes = verify_checksum(
             self.source
                 .read(self.start + section.offset, section.length)?,
             section.checksum,
@@ -457,25 +458,25 @@ impl Reader {
         self.map_cursors(|cursor| cursor)
     }
 
-    /// Decodes the positions of all alerts of the block, and returns the result of `convert` for
-    /// each. Every search does this, so the positions are not collected in a list first.
+    /// Decodes every alert position and maps it with `convert`. This runs on every search, so it
+    /// avoids an intermediate `Vec`.
     fn map_cursors<T>(&mut self, convert: impl Fn(ArchiveCursor) -> T) -> io::Result<Vec<T>> {
         let bytes = self.section(self.header.lists[CURSORS])?;
         let (rows, mut rest) = postcard::take_from_bytes::<usize>(&bytes).map_err(invalid)?;
 
-        // A position is four numbers, each stored as the difference from the previous position:
-        // the time, the log index, the offset within the log entry, and the number of the alert.
+        // A position is stored as four deltas: arrival time, log index, offset within the log
+        // entry, and alert number.
         let mut last = [0_u64; 4];
         let mut converted = Vec::with_capacity(rows.min(ROWS_MAX));
         for _ in 0..rows {
-            let difference: [i64; 4];
-            (difference, rest) = match rest {
-                // A shortcut for the next alert of the same log entry, the usual case in a flood.
-                // Postcard writes the signed number 1 as the byte 2.
-                [0, 0, 2, 2, later @ ..] => ([0, 0, 1, 1], later),
+            let delta: [i64; 4];
+            (delta, rest) = match rest {
+                // Fast path for the next alert in the same log entry, which is the common case in a
+                // flood. Postcard's zigzag encoding writes 1 as the byte 2.
+                [0, 0, 2, 2, tail @ ..] => ([0, 0, 1, 1], tail),
                 _ => postcard::take_from_bytes(rest).map_err(invalid)?,
             };
-            last = std::array::from_fn(|at| last[at].wrapping_add_signed(difference[at]));
+            last = std::array::from_fn(|i| last[i].wrapping_add_signed(delta[i]));
 
             let [received_at, log_index, offset, number] = last;
             let offset = offset.try_into().unwrap_or_default();
@@ -489,16 +490,18 @@ impl Reader {
         Ok(converted)
     }
 
-    /// Returns position, sender, priority and size of each alert.
-    pub(crate) fn entries(&mut self) -> io::Result<Vec<Entry>> {
+    /// Returns each alert's position, sender, priority and size.
+    pub(crate) fn metadata(&mut self) -> io::Result<Vec<AlertMetadata>> {
         let bytes = self.section(self.header.lists[USAGE])?;
         let (senders, usage): (Vec<Sender>, Vec<(usize, Priority, u64)>) =
             postcard::from_bytes(&bytes).map_err(invalid)?;
 
         let rows = self.cursors()?.into_iter().zip(usage);
         rows.map(|(cursor, (sender, priority, size))| {
-            let sender = senders.get(sender).ok_or_else(|| invalid("no sender"))?;
-            Ok(Entry {
+            let sender = senders
+                .get(sender)
+                .ok_or_else(|| invalid("invalid sender index"))?;
+            Ok(AlertMetadata {
                 cursor,
                 sender: sender.clone(),
                 priority,
@@ -515,7 +518,7 @@ impl Reader {
         Ok(hashes.iter().copied().map(u32::from_le_bytes).collect())
     }
 
-    /// Reads the columns with these names, and the columns that they refer to.
+    /// Reads the named columns and any columns that they depend on.
     pub(crate) fn part(&mut self, names: &[&str]) -> io::Result<Part> {
         let keys = self.map_cursors(|cursor| Cursor::from(cursor).key())?;
         let unread = self
@@ -532,20 +535,20 @@ impl Reader {
         self.add_columns(part, names)
     }
 
-    /// Computes the column [`ANCESTORS`], from output fields such as `proc.pname` and from the
-    /// processes of each alert.
+    /// Computes the [`ANCESTORS`] column from each alert's process chain and output fields such as
+    /// `proc.pname`.
     fn add_ancestors(&mut self, part: Part) -> io::Result<Part> {
         let fields: Vec<String> = part
             .columns
             .iter()
             .map(|(name, _)| name.clone())
-            .filter(|name| names_ancestor(name))
+            .filter(|name| is_ancestor_name_field(name))
             .collect();
         let mut part =
             self.add_columns(part, &Vec::from_iter(fields.iter().map(String::as_str)))?;
         let columns: Vec<_> = fields.iter().map(|name| part.column(name)).collect();
 
-        // The details of all alerts are stored one after another. They include the processes.
+        // The process chains are in the details, which are stored back to back.
         let details = self.section(self.header.lists[DETAILS])?;
 
         let mut rest = &*details;
@@ -554,8 +557,7 @@ impl Reader {
             let details: Details<'_>;
             (details, rest) = postcard::take_from_bytes(rest).map_err(invalid)?;
 
-            // Ancestors come from the output fields and from the process chain. The first process
-            // of the chain is skipped, because it is the alert's own process.
+            // Skip the first process in the chain, which is the alerting process itself.
             let from_fields = columns
                 .iter()
                 .filter_map(|column| Some(column.value(row)?.to_field_value().to_string()));
@@ -567,27 +569,28 @@ impl Reader {
                 .skip(1)
                 .filter_map(|process| process.command_line.split(' ').next().map(str::to_owned));
             builder.add_row();
-            builder.set_texts(
+            builder.set_strings(
                 ANCESTORS,
                 &from_fields.chain(from_processes).collect::<Vec<_>>(),
             );
         }
 
-        // The builder also encodes the columns that every block has, which are not needed here.
+        // Discard the standard columns that the builder always emits.
         part.columns
             .extend(builder.encode().filter(|(name, _)| name == ANCESTORS));
         Ok(part)
     }
 
-    /// Reads the columns with these names into the part, unless it already has them.
+    /// Loads the named columns into `part`, skipping any that are already loaded.
     pub(crate) fn add_columns(&mut self, mut part: Part, names: &[&str]) -> io::Result<Part> {
-        // A part lists all columns of its block, beginning with the properties that every block
-        // has. The bytes of a column are empty until it is read.
+        // A part lists all of its block's columns, starting with the standard properties. A column
+        // is empty until it is loaded.
         if part.columns.len() < PROPERTIES.len() {
-            return Err(invalid("no column"));
+            return Err(invalid("missing column"));
         }
 
-        // A message refers to the values of output fields, so it needs all later columns too.
+        // Messages reference output field values, so the output also requires all subsequent
+        // columns.
         let read_all_from = if names.contains(&OUTPUT) {
             Property::Output as usize
         } else {
@@ -596,22 +599,22 @@ impl Reader {
         for (index, (name, bytes)) in part.columns.iter_mut().enumerate() {
             if bytes.is_empty() && (index >= read_all_from || names.contains(&&**name)) {
                 let stored = self.header.columns.get(index);
-                let (_, section) = stored.ok_or_else(|| invalid("no column"))?;
+                let (_, section) = stored.ok_or_else(|| invalid("missing column"))?;
                 *bytes = self.section(*section)?;
             }
         }
 
-        // The column of ancestors is not stored, but computed from other columns.
-        let lacks_ancestors =
+        // The ancestors column is computed rather than stored.
+        let needs_ancestors =
             names.contains(&ANCESTORS) && part.columns.iter().all(|(name, _)| name != ANCESTORS);
-        if lacks_ancestors {
+        if needs_ancestors {
             self.add_ancestors(part)
         } else {
             Ok(part)
         }
     }
 
-    /// Returns the alerts in these rows, which are in ascending order.
+    /// Returns the alerts in `rows`, which must be in ascending order.
     pub(crate) fn alerts(
         &mut self,
         rows: &[u32],
@@ -620,12 +623,11 @@ impl Reader {
             return Ok(Vec::new());
         }
         let part = self.part(&[])?;
-        self.alerts_of(part, rows)
+        self.alerts_from_part(part, rows)
     }
 
-    /// Returns the alerts in `rows`, which must be in ascending order. Unlike [`Self::alerts`], it
-    /// reuses `part`, the columns that a search has already read of this block.
-    pub(crate) fn alerts_of(
+    /// Like [`Self::alerts`], but reuses the columns that a search already loaded into `part`.
+    pub(crate) fn alerts_from_part(
         &mut self,
         part: Part,
         rows: &[u32],
@@ -634,36 +636,43 @@ impl Reader {
             return Ok(Vec::new());
         };
 
-        // Reading `OUTPUT` also reads rule, host name, tags and all output fields.
+        // Loading `OUTPUT` also loads the rule, hostname, tags and all output fields.
         let part = self.add_columns(part, &[OUTPUT, "source", columns::FINGERPRINT])?;
         let columns = AlertColumns::new(&part);
         let all_details = self.section(self.header.lists[DETAILS])?;
-        let entries = self.entries()?;
+        let all_metadata = self.metadata()?;
 
-        // The details have variable length, so those of unwanted rows must be decoded to skip them.
+        // Details are variable-length, so even skipped rows must be decoded.
         let mut rest = &*all_details;
-        let mut wanted_rows = rows.iter().peekable();
+        let mut selected_rows = rows.iter().peekable();
         let mut alerts = Vec::new();
-        for (row, entry) in entries.into_iter().enumerate().take(*last as usize + 1) {
+        for (row, metadata) in all_metadata
+            .into_iter()
+            .enumerate()
+            .take(*last as usize + 1)
+        {
             let details: Details<'_>;
             (details, rest) = postcard::take_from_bytes(rest).map_err(invalid)?;
-            if wanted_rows
-                .next_if(|wanted| **wanted as usize == row)
+            if selected_rows
+                .next_if(|selected| **selected as usize == row)
                 .is_some()
             {
-                alerts.push((entry.cursor, columns.archive_alert(row, entry, &details)?));
+                alerts.push((
+                    metadata.cursor,
+                    columns.archive_alert(row, metadata, &details)?,
+                ));
             }
         }
         Ok(alerts)
     }
 }
 
-/// The columns of a block, prepared for putting whole alerts together again.
+/// A block's columns, prepared for reassembling alerts.
 struct AlertColumns<'a> {
     all: Vec<Cells<'a>>,
     /// Name and column index of each output field, sorted by name.
     fields: Vec<(Text, usize)>,
-    /// The index of the column [`INCIDENT`], if the block has it.
+    /// The index of the [`INCIDENT`] column, if present.
     incident: Option<usize>,
 }
 
@@ -686,33 +695,33 @@ impl<'a> AlertColumns<'a> {
         }
     }
 
-    /// Returns the alert in a row, with what the cluster has decided about it.
+    /// Returns a row's alert along with its outcome and other cluster metadata.
     fn archive_alert(
         &self,
         row: usize,
-        entry: Entry,
+        metadata: AlertMetadata,
         details: &Details<'_>,
     ) -> io::Result<ArchiveAlert> {
         let fingerprint = self.text(Property::Fingerprint as usize, row);
         let incident = self.incident.map(|column| self.text(column, row));
         Ok(ArchiveAlert {
             alert_id: details.alert_id,
-            received_at: entry.cursor.received_at,
-            log_index: entry.cursor.log_index,
-            log_offset: entry.cursor.offset,
+            received_at: metadata.cursor.received_at,
+            log_index: metadata.cursor.log_index,
+            log_offset: metadata.cursor.offset,
             fingerprint: fingerprint.parse().map_err(invalid)?,
             incident: incident.and_then(|id| id.parse().ok()),
             seen: details.seen,
             outcome: details.outcome.to_outcome(),
-            sender: entry.sender,
-            alert: self.alert(row, entry.priority, details).into(),
+            sender: metadata.sender,
+            alert: self.alert(row, metadata.priority, details).into(),
         })
     }
 
-    /// Returns the alert in a row as it was sent.
+    /// Returns a row's alert as it was originally sent.
     fn alert(&self, row: usize, priority: Priority, details: &Details<'_>) -> Alert {
-        // The block has a column for each field of any of its alerts. An empty value means that
-        // this alert lacks the field.
+        // The block's columns are the union of its alerts' fields. An empty value means that this
+        // alert doesn't have the field.
         let fields = self.fields.iter().filter_map(|(name, column)| {
             let value = self.all[*column].get(row);
             (!value.is_empty()).then(|| (name.clone(), values::field_value(value)))
@@ -732,8 +741,8 @@ impl<'a> AlertColumns<'a> {
             priority,
             source: self.text(Property::Source as usize, row),
             hostname: self.text(Property::Hostname as usize, row),
-            // The time and the priority at the start of the output are stored apart from the rest.
-            output: (details.output_start.to_owned() + &columns::message(&self.all, row)).into(),
+            // The output's time and priority prefix is stored separately.
+            output: (details.output_prefix.to_owned() + &columns::message(&self.all, row)).into(),
             fields: fields.collect(),
             tags: tags.into_iter().map(into_text).collect(),
             processes: processes.into_iter().map(Into::into).collect(),
@@ -749,7 +758,7 @@ impl<'a> AlertColumns<'a> {
     }
 }
 
-/// Returns the text of a value, or an empty text if the value is of another type.
+/// Returns a value as a string, or an empty string if it isn't text.
 fn into_text(value: FieldValue) -> Text {
     if let FieldValue::Text(text) = value {
         text
@@ -758,10 +767,10 @@ fn into_text(value: FieldValue) -> Text {
     }
 }
 
-fn checked(bytes: Bytes, checksum: u32) -> io::Result<Bytes> {
+fn verify_checksum(bytes: Bytes, checksum: u32) -> io::Result<Bytes> {
     if crc32fast::hash(&bytes) == checksum {
         Ok(bytes)
     } else {
-        Err(invalid("wrong checksum"))
+        Err(invalid("checksum mismatch"))
     }
 }

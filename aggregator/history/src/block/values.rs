@@ -1,7 +1,7 @@
-//! The encoding of the values in a column: a byte for the type, followed by the value as text.
+//! Column value encoding: a type byte followed by the value as text.
 //!
-//! The type bytes do not occur in UTF-8. So a whole column can be searched for a text without
-//! decoding it, and no match crosses the end of a value.
+//! Type bytes never appear in valid UTF-8, so a column can be searched without decoding it, and a
+//! match can't cross a value boundary.
 
 use std::io::Write as _;
 use std::iter::Peekable;
@@ -17,10 +17,10 @@ const BOOL: u8 = 0xfa;
 const MISSING: u8 = 0xfb;
 pub(crate) const LIST: u8 = 0xfc;
 pub(crate) const LIST_END: u8 = 0xfd;
-/// Begins a reference in a message, which stands for the value of a field. Two bytes follow, each
-/// with six bits of the index of the field's column.
+/// Starts a field reference in a message. The next two bytes each hold six bits of the field's
+/// column index.
 pub(crate) const FIELD: u8 = 0xfe;
-/// Follows each value of a column.
+/// Terminates each value in a column.
 pub(crate) const END: u8 = 0xff;
 
 pub(crate) fn put_text(bytes: &mut Vec<u8>, text: &str) {
@@ -30,18 +30,18 @@ pub(crate) fn put_text(bytes: &mut Vec<u8>, text: &str) {
 
 pub(crate) fn put_display(bytes: &mut Vec<u8>, kind: u8, value: impl std::fmt::Display) {
     bytes.push(kind);
-    write!(bytes, "{value}").expect("a vector accepts all bytes");
+    write!(bytes, "{value}").expect("writing to a `Vec` cannot fail");
 }
 
-/// Writes the same as [`put_display`], but faster.
+/// A faster [`put_display`] for integers.
 pub(crate) fn put_integer(bytes: &mut Vec<u8>, kind: u8, value: impl itoa::Integer) {
     bytes.push(kind);
     bytes.extend_from_slice(itoa::Buffer::new().format(value).as_bytes());
 }
 
-pub(crate) fn put_texts<'a>(bytes: &mut Vec<u8>, texts: impl IntoIterator<Item = &'a str>) {
+pub(crate) fn put_text_list<'a>(bytes: &mut Vec<u8>, items: impl IntoIterator<Item = &'a str>) {
     bytes.push(LIST);
-    texts.into_iter().for_each(|text| put_text(bytes, text));
+    items.into_iter().for_each(|text| put_text(bytes, text));
     bytes.push(LIST_END);
 }
 
@@ -61,13 +61,13 @@ pub(crate) fn put(bytes: &mut Vec<u8>, value: &FieldValue) {
     }
 }
 
-/// Returns the value as the alert has it.
+/// Decodes a value to its original form in the alert.
 pub(crate) fn field_value(bytes: &[u8]) -> FieldValue {
     let scalar = |item| scalar(item).map_or(FieldValue::Missing, |value| value.to_field_value());
     decode(bytes, &scalar, FieldValue::List)
 }
 
-/// Returns the value as conditions test it: an empty list is missing.
+/// Decodes a value for use in a condition. An empty list counts as missing.
 pub(crate) fn search_value(bytes: &[u8]) -> Option<Value<'_>> {
     decode(bytes, &scalar, |items| {
         let items: Vec<_> = items.into_iter().flatten().collect();
@@ -75,9 +75,8 @@ pub(crate) fn search_value(bytes: &[u8]) -> Option<Value<'_>> {
     })
 }
 
-/// Decodes a value. A scalar is a type byte followed by text. A list is the byte `LIST`, its items,
-/// and the byte `LIST_END`, and lists can be nested. `scalar` converts each value that is no list,
-/// and `list` combines the items of a list.
+/// Decodes a value, converting scalars with `scalar` and combining list items with `list`. Lists
+/// are delimited by `LIST` and `LIST_END` and can be nested.
 fn decode<'a, T>(bytes: &'a [u8], scalar: &impl Fn(&'a [u8]) -> T, list: fn(Vec<T>) -> T) -> T {
     // Decodes the next scalar, or the next list with all its items.
     fn next<'a, T>(
@@ -101,8 +100,7 @@ fn decode<'a, T>(bytes: &'a [u8], scalar: &impl Fn(&'a [u8]) -> T, list: fn(Vec<
         return scalar(bytes);
     }
 
-    // Each type byte begins a new item. `TEXT` is the lowest type byte, and all bytes of UTF-8 are
-    // below it.
+    // Split at the type bytes. `TEXT` is the lowest, and is greater than any UTF-8 byte.
     let mut items = bytes.chunk_by(|_, byte| *byte < TEXT).peekable();
     next(&mut items, scalar, list)
 }

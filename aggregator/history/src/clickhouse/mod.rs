@@ -1,8 +1,8 @@
-//! Searches in a table of ClickHouse, which the archive `clickhouse` fills.
+//! Searches a ClickHouse table populated by the `clickhouse` archive.
 //!
-//! [`Sql`] translates a filter as far as the database can give exactly the same result. For the
-//! remaining conditions, the database returns the values that they test, and [`Filter`] evaluates
-//! them in the same way as for the files of the history.
+//! [`Sql`] pushes down as much of a filter as the database can evaluate exactly. For the remaining
+//! conditions, the database returns the relevant values and [`Filter`] evaluates them, just as it
+//! does for local history files.
 
 mod sql;
 #[cfg(test)]
@@ -20,62 +20,61 @@ use tiercel_state::{ArchiveAlert, UnixMillis};
 use tokio::runtime::Handle;
 use tokio::sync::Semaphore;
 
-use self::sql::{AT, Sql};
+use self::sql::{RECEIVED_AT_MS, Sql};
 use super::backend::counts::{self, HOUR_MS};
 use super::backend::{Backend, Resolution, Visit};
 use super::block::columns::{ColumnsBuilder, Part};
 use super::record::Key;
 use super::{Cursor, FacetQuery, Filter, HistoryAlert, HistoryError, Page, Query};
 
-/// Time after which a page is returned although it is not full. The client continues with the
-/// cursor.
+/// How long to search before returning a partial page. The client resumes from the cursor.
 const PAGE_TIME_MAX: Duration = Duration::from_secs(1);
 
-/// Number of alerts whose values are read in one request if SQL cannot decide which alerts match.
-const SCANNED_ALERTS: usize = 20_000;
+/// The number of alerts to fetch per request when the filter can't be fully pushed down.
+const SCAN_BATCH_SIZE: usize = 20_000;
 
-/// Limit for the groups of a count, whose values are a few megabytes.
+/// The maximum number of groups returned by an aggregation query, which keeps the result to a few
+/// megabytes.
 const GROUPS_MAX: usize = 50_000;
 
-/// Searches that run at the same time. They wait for the database, so this limits only the memory
-/// for their results.
+/// The maximum number of concurrent searches. The database does the work, so this only bounds the
+/// memory used by results.
 const SEARCHES_MAX: usize = 8;
 
 const NEWEST_FIRST: &str = "ORDER BY received_at DESC, log_index DESC, log_offset DESC";
 const OLDEST_FIRST: &str = "ORDER BY received_at, log_index, log_offset";
 
-/// The history in a table of ClickHouse.
+/// A history backend that reads from a ClickHouse table.
 #[derive(Debug)]
 pub struct ClickHouse {
     client: HttpClient,
     table: String,
-    /// Sends the requests.
+    /// The runtime that drives HTTP requests.
     runtime: Handle,
 }
 
-/// The options of the section `history.clickhouse`.
+/// The `history.clickhouse` configuration section.
 #[derive(Debug, Clone, PartialEq)]
 pub struct ClickHouseOptions {
-    /// The server.
+    /// Connection settings.
     pub http: HttpOptions,
     pub table: String,
 }
 
-/// What the rows of a result are.
+/// The granularity of a query result.
 #[derive(Debug, Clone, Copy)]
-enum Rows {
-    /// One row for each alert: an `ORDER BY` clause, and the maximum number of alerts.
+enum Granularity {
+    /// One row per alert, with the given `ORDER BY` clause and limit.
     Alerts(&'static str, usize),
-    /// One row for all alerts that have equal values, and equal times within the resolution.
+    /// One row per distinct combination of values and time bucket.
     Groups(Option<Resolution>),
 }
 
-/// A row of a result: the positions of its newest and its oldest alert, its number of alerts, and
-/// the values of each column.
+/// A result row: newest position, oldest position, alert count and column values.
 type Row = (Key, Key, u64, Vec<Vec<String>>);
 
 impl ClickHouse {
-    /// Checks the options; opens no connection.
+    /// Validates the options. Doesn't connect to the server.
     pub fn new(options: &ClickHouseOptions, runtime: Handle) -> Result<Self, OptionError> {
         Ok(Self {
             client: options.http.client(&[])?,
@@ -84,17 +83,17 @@ impl ClickHouse {
         })
     }
 
-    /// Runs `SELECT values FROM table WHERE conditions end`. Each line of the result is a row, as a
-    /// JSON array.
-    fn select(&self, values: &str, sql: &Sql, end: &str) -> Result<String, HistoryError> {
+    /// Runs `SELECT <values> FROM <table> WHERE <conditions> <clauses>` and returns one JSON array
+    /// per line.
+    fn select(&self, values: &str, sql: &Sql, clauses: &str) -> Result<String, HistoryError> {
         let text = format!(
-            "SELECT {values} FROM {} FINAL {} {end} FORMAT JSONCompactEachRow",
+            "SELECT {values} FROM {} FINAL {} {clauses} FORMAT JSONCompactEachRow",
             self.table,
-            sql.conditions()
+            sql.where_clause()
         );
 
         let timeout = self.client.timeout().as_secs().max(1).to_string();
-        let mut url = self.client.url_below("");
+        let mut url = self.client.endpoint_url("");
         url.query_pairs_mut().extend_pairs([
             ("max_execution_time", &*timeout),
             ("do_not_merge_across_partitions_select_final", "1"),
@@ -112,30 +111,25 @@ impl ClickHouse {
         })
     }
 
-    /// Reads the values of these columns for the alerts that `sql` selects. `rows` says whether the
-    /// result has a row for each alert, or for each group of alerts with equal values.
+    /// Reads `columns` for the alerts selected by `sql`.
     fn read(
         &self,
         mut sql: Sql,
         columns: &BTreeSet<&str>,
-        rows: Rows,
+        granularity: Granularity,
     ) -> Result<Part, HistoryError> {
-        // `head` selects the first three values of a `Row`: newest position, oldest position and
-        // number of alerts. `clauses` follows the `WHERE` clause. `AT` is the SQL for the time of
-        // arrival in milliseconds.
-        let position = format!("({AT}, log_index, log_offset)");
-        let (head, clauses) = match rows {
-            Rows::Alerts(order, limit) => (
+        let position = format!("({RECEIVED_AT_MS}, log_index, log_offset)");
+        let (bounds_and_count, clauses) = match granularity {
+            Granularity::Alerts(order, limit) => (
                 format!("{position}, {position}, 1"),
                 format!("{order} LIMIT {limit}"),
             ),
-            Rows::Groups(resolution) => {
-                // A row combines the alerts with equal values. With a resolution, their rounded
-                // times must be equal too. Times earlier than `from` are rounded down to a full
-                // hour, and the others to a multiple of the step or of an hour, if that is shorter.
+            Granularity::Groups(resolution) => {
+                // Bucket times before `from` by the hour, and later times by the step, capped at
+                // one hour.
                 let time = resolution.map_or(String::new(), |Resolution { from, step_ms }| {
                     format!(
-                        ", {AT} - {AT} % if({AT} < {from}, {HOUR_MS}, {})",
+                        ", {RECEIVED_AT_MS} - {RECEIVED_AT_MS} % if({RECEIVED_AT_MS} < {from}, {HOUR_MS}, {})",
                         step_ms.min(HOUR_MS)
                     )
                 });
@@ -148,13 +142,12 @@ impl ClickHouse {
             }
         };
 
-        // The last value of a `Row`, named `texts`, has a list of texts for each column.
         let values: Vec<String> = columns
             .iter()
             .map(|name| sql.column(name).into_list())
             .collect();
         let values = format!(
-            "{head}, [{}]::Array(Array(String)) AS texts",
+            "{bounds_and_count}, [{}]::Array(Array(String)) AS texts",
             values.join(", ")
         );
         let result = self.select(&values, &sql, &clauses)?;
@@ -162,8 +155,8 @@ impl ClickHouse {
         parse_part(&result, columns)
     }
 
-    /// Returns the positions of matching alerts in the order of the query, and where to continue if
-    /// more may follow. Unless `alert_ids` is empty, only alerts with these IDs match.
+    /// Returns the positions of matching alerts in query order, plus a cursor if there may be more.
+    /// A nonempty `alert_ids` restricts the search to those IDs.
     fn positions(
         &self,
         query: &Query,
@@ -182,22 +175,21 @@ impl ClickHouse {
             let mut sql = Sql::new(&query);
             sql.add_ids(alert_ids);
 
-            // `add_filter` returns the conditions that SQL cannot decide exactly.
             let local_filter = sql.add_filter(&query.filter);
 
-            // If conditions remain to be tested here, more alerts are read than the page needs.
+            // Overfetch if some conditions have to be evaluated locally.
             let still_needed = query.limit - found.len();
             let limit = if local_filter.is_empty() {
                 still_needed
             } else {
-                SCANNED_ALERTS
+                SCAN_BATCH_SIZE
             };
             let part = self.read(
                 sql,
                 &local_filter.columns().collect(),
-                Rows::Alerts(order, limit),
+                Granularity::Alerts(order, limit),
             )?;
-            let matching = select_all(&local_filter, &part);
+            let matching = matching_rows(&local_filter, &part);
             found.extend(
                 matching
                     .iter()
@@ -205,7 +197,7 @@ impl ClickHouse {
                     .map(|row| part.keys[*row as usize]),
             );
 
-            // If the database sent fewer alerts than requested, it has no further ones.
+            // A short batch means that there are no more alerts.
             let is_full = found.len() >= query.limit;
             if !is_full && part.keys.len() < limit {
                 return Ok((found, None));
@@ -218,13 +210,12 @@ impl ClickHouse {
             };
             let last = last.copied().map(Cursor::from_key);
             let must_stop =
-                query.cancelled.load(Ordering::Relaxed) || started.elapsed() > PAGE_TIME_MAX;
+                query.canceled.load(Ordering::Relaxed) || started.elapsed() > PAGE_TIME_MAX;
             if is_full || must_stop {
                 return Ok((found, last));
             }
 
-            // The next request continues behind the last alert that was read. `after` selects the
-            // alerts that are newer than a position, and `cursor` those that are older.
+            // Resume from the last alert read.
             if query.is_oldest_first {
                 query.after = last;
             } else {
@@ -241,10 +232,10 @@ impl ClickHouse {
         let mut sql = Sql::default();
         sql.add_positions(positions);
         let parse = |line: &str| {
-            let [alert]: [String; 1] = serde_json::from_str(line).map_err(unexpected)?;
+            let [alert]: [String; 1] = serde_json::from_str(line).map_err(unexpected_response)?;
             ArchiveAlert::from_json(&alert)
                 .map(HistoryAlert::from)
-                .map_err(unexpected)
+                .map_err(unexpected_response)
         };
         self.select("alert", &sql, NEWEST_FIRST)?
             .lines()
@@ -252,10 +243,10 @@ impl ClickHouse {
             .collect()
     }
 
-    /// Returns the position of the first alert in this order.
+    /// Returns the position of the first alert in the given sort order.
     fn first(&self, order: &str) -> Result<Option<Cursor>, HistoryError> {
         let result = self.select(
-            &format!("{AT}, log_index, log_offset"),
+            &format!("{RECEIVED_AT_MS}, log_index, log_offset"),
             &Sql::default(),
             &format!("{order} LIMIT 1"),
         )?;
@@ -264,7 +255,7 @@ impl ClickHouse {
             .next()
             .map(serde_json::from_str::<Key>)
             .transpose();
-        Ok(key.map_err(unexpected)?.map(Cursor::from_key))
+        Ok(key.map_err(unexpected_response)?.map(Cursor::from_key))
     }
 }
 
@@ -280,11 +271,10 @@ impl Backend for ClickHouse {
 
     /// Returns one page of matching alerts.
     fn query(&self, query: &Query) -> Result<Page, HistoryError> {
-        // `head` is the position of the newest alert in the table.
         let head = self.first(NEWEST_FIRST)?;
 
-        // The page includes no alert newer than `head`. A client gets those when it polls for the
-        // alerts after `head`. A cursor selects only older alerts, so `end` is just past `head`.
+        // Exclude alerts newer than `head`; the client gets them on its next poll. Cursors are
+        // exclusive, so `end` is just past `head`.
         let end = head.map(|mut end| {
             end.position.offset = end.position.offset.saturating_add(1);
             end
@@ -297,7 +287,7 @@ impl Backend for ClickHouse {
         let any_id: &[AlertId] = &[];
         let (positions, next_cursor) = self.positions(&bounded, any_id)?;
 
-        // `alerts` returns the newest first, whatever the order of the positions is.
+        // `alerts` always returns the newest first.
         let mut alerts = self.alerts(&positions)?;
         if query.is_oldest_first {
             alerts.reverse();
@@ -343,10 +333,13 @@ impl Backend for ClickHouse {
         visit: &mut Visit<'_>,
     ) -> Result<Option<String>, HistoryError> {
         let mut sql = Sql::new(query);
-        let rest = sql.add_filter(&query.filter);
-        let columns = rest.columns().chain(columns.iter().copied()).collect();
-        let part = self.read(sql, &columns, Rows::Groups(resolution))?;
-        visit(&part, select_all(&rest, &part));
+        let local_filter = sql.add_filter(&query.filter);
+        let columns = local_filter
+            .columns()
+            .chain(columns.iter().copied())
+            .collect();
+        let part = self.read(sql, &columns, Granularity::Groups(resolution))?;
+        visit(&part, matching_rows(&local_filter, &part));
 
         let is_complete = part.keys.len() < GROUPS_MAX;
         Ok((!is_complete).then(|| {
@@ -356,37 +349,42 @@ impl Backend for ClickHouse {
 
     /// Counts one field at a time, because the database would otherwise return a row for each
     /// combination of values.
-    fn facets(&self, query: &Query, wanted: &FacetQuery) -> Result<rest::Facets, HistoryError> {
-        let mut all = rest::Facets {
+    fn facets(
+        &self,
+        query: &Query,
+        facet_query: &FacetQuery,
+    ) -> Result<rest::Facets, HistoryError> {
+        let mut merged = rest::Facets {
             complete: true,
             ..rest::Facets::default()
         };
-        for field in &wanted.fields {
+        for field in &facet_query.fields {
             let one_field = FacetQuery {
                 fields: vec![field.clone()],
-                ..wanted.clone()
+                ..facet_query.clone()
             };
-            let one = counts::facets(self, query, &one_field)?;
-            all.alerts = all.alerts.max(one.alerts);
-            all.facets.extend(one.facets);
-            all.complete &= one.complete;
-            all.reason = all.reason.or(one.reason);
+            let result = counts::facets(self, query, &one_field)?;
+            merged.alerts = merged.alerts.max(result.alerts);
+            merged.facets.extend(result.facets);
+            merged.complete &= result.complete;
+            merged.reason = merged.reason.or(result.reason);
         }
-        Ok(all)
+        Ok(merged)
     }
 }
 
-/// Parses a result in which each line is a [`Row`] with the values of these columns.
+/// Parses a query result with one [`Row`] per line.
 fn parse_part(result: &str, columns: &BTreeSet<&str>) -> Result<Part, HistoryError> {
     let mut builder = ColumnsBuilder::default();
     let mut keys = Vec::new();
     let mut oldest = Vec::new();
     let mut alerts = Vec::new();
     for line in result.lines().take(GROUPS_MAX) {
-        let (newest, first, count, values): Row = serde_json::from_str(line).map_err(unexpected)?;
+        let (newest, first, count, values): Row =
+            serde_json::from_str(line).map_err(unexpected_response)?;
         builder.add_row();
-        for (name, texts) in columns.iter().zip(values) {
-            builder.set_texts(name, &texts);
+        for (name, strings) in columns.iter().zip(values) {
+            builder.set_strings(name, &strings);
         }
         keys.push(newest);
         oldest.push(first);
@@ -401,39 +399,42 @@ fn parse_part(result: &str, columns: &BTreeSet<&str>) -> Result<Part, HistoryErr
     })
 }
 
-/// Returns the rows of the part that match the filter.
-fn select_all(filter: &Filter, part: &Part) -> Vec<u32> {
+fn matching_rows(filter: &Filter, part: &Part) -> Vec<u32> {
     filter.select(part, (0..).take(part.keys.len()).collect())
 }
 
-fn unexpected(error: impl Display) -> HistoryError {
+fn unexpected_response(error: impl Display) -> HistoryError {
     let message = format!("unexpected response from ClickHouse: {error}");
     HistoryError::Database {
         message,
-        hint: "check that `history.clickhouse.table` was created as in docs/tasks/history.md",
+        hint: "check that `history.clickhouse.table` was created as described in \
+             docs/tasks/history.md",
     }
 }
 
-/// Returns what an operator can do. Errors of ClickHouse begin with a number:
-/// <https://github.com/ClickHouse/ClickHouse/blob/master/src/Common/ErrorCodes.cpp>
+/// Suggests a fix based on the ClickHouse error code. See
+/// <https://github.com/ClickHouse/ClickHouse/blob/master/src/Common/ErrorCodes.cpp>.
 fn hint(error: &RequestError) -> &'static str {
     let text = error.to_string();
     let code = text
         .split_once("Code: ")
-        .and_then(|(_, rest)| rest.split(|letter: char| !letter.is_ascii_digit()).next());
+        .and_then(|(_, rest)| rest.split(|c: char| !c.is_ascii_digit()).next());
     match code {
         Some("60" | "81") => {
-            "create the table as in docs/tasks/history.md, or correct `history.clickhouse.table`"
+            "create the table as described in docs/tasks/history.md, or check \
+             `history.clickhouse.table`"
         }
-        Some("47" | "16" | "36" | "43" | "62") => "create the table as in docs/tasks/history.md",
+        Some("47" | "16" | "36" | "43" | "62") => {
+            "create the table as described in docs/tasks/history.md"
+        }
         Some("159" | "160" | "241") => {
-            "select a shorter time range, or raise `history.clickhouse.timeout`"
+            "select a shorter time range, or increase `history.clickhouse.timeout`"
         }
-        Some("164") => "permit the user to change settings: `readonly = 2` in its profile",
+        Some("164") => "set `readonly = 2` in the user's profile to allow changing query settings",
         Some("192" | "193" | "194" | "497" | "516") => {
-            "check `history.clickhouse.basic_auth` and the privileges of the user"
+            "check `history.clickhouse.basic_auth` and the user's privileges"
         }
-        Some(_) => "see the log of ClickHouse",
+        Some(_) => "check the ClickHouse server log",
         None => {
             "check that ClickHouse is running and `history.clickhouse.url` is correct; if it is slow, select a shorter time range"
         }

@@ -1,4 +1,7 @@
-"""Serves ClickHouse, which runs in this process, over its HTTP protocol: server.py PORT."""
+"""Usage: server.py PORT
+
+Serves an in-process ClickHouse over its HTTP interface.
+"""
 
 import sys
 from http.server import BaseHTTPRequestHandler, HTTPServer
@@ -14,12 +17,12 @@ class Handler(BaseHTTPRequestHandler):
     def do_POST(self):
         options = dict(parse_qsl(urlsplit(self.path).query, keep_blank_values=True))
         body = self.rfile.read(int(self.headers["content-length"])).decode()
-        text = f"{options.pop('query')}\n{body}" if "query" in options else body
+        query = f"{options.pop('query')}\n{body}" if "query" in options else body
         parameters = {name[6:]: options.pop(name) for name in list(options) if name.startswith("param_")}
         try:
             for name, value in options.items():
                 session.query(f"SET {name} = '{value}'")
-            status, result = 200, session.query(text, params=parameters).bytes()
+            status, result = 200, session.query(query, params=parameters).bytes()
         except Exception as error:
             status, result = 500, str(error).encode()
         self.send_response(status)

@@ -13,43 +13,42 @@ use tiercel_proto::AlertId;
 
 use crate::block::columns::{
     ANCESTORS, FINGERPRINT, INCIDENT, NOTIFIED, OTHER_TEXT, OUTCOME, OUTPUT, PROCESSES, TACTIC,
-    column_of,
+    column_for,
 };
 use crate::record::Key;
 use crate::{Filter, Query};
 
-/// The time of an alert, in milliseconds.
-pub(super) const AT: &str = "toUnixTimestamp64Milli(received_at)";
+pub(super) const RECEIVED_AT_MS: &str = "toUnixTimestamp64Milli(received_at)";
 
-/// All values of output fields. The table has an index with this expression.
+/// All output field values. The table has an index on this expression.
 const VALUES: &str = "arrayFlatten(mapValues(fields))";
 
-/// The output without time and priority.
+/// The output without its timestamp and priority prefix.
 const MESSAGE: &str = "if(position(output, concat(': ', priority, ' ')) = 0, output, \
     substring(output, position(output, concat(': ', priority, ' ')) + length(priority) + 3))";
 
-/// The processes of an alert as JSON objects: its own process, and then its ancestors.
+/// The alert's process and then its ancestors, as JSON objects.
 const PROCESS_CHAIN: &str = "JSONExtractArrayRaw(alert, 'tiercel', 'processes')";
 
-/// Some versions of Falco write this for a missing value.
+/// The placeholder that some Falco versions use for a missing value.
 const MISSING: &str = "'<NA>'";
 
-/// The conditions of a query, and their parameters.
+/// A parameterized `WHERE` clause.
 #[derive(Debug, Default)]
 pub(super) struct Sql {
     conditions: Vec<String>,
     parameters: Vec<String>,
 }
 
-/// The SQL expression for a field, whose value is a text or a list of texts.
+/// The SQL expression for a field. Evaluates to a string or an array of strings.
 pub(super) struct Column {
     sql: String,
     is_list: bool,
 }
 
-/// A translated condition. Its SQL is true for all alerts that match the original. If it is exact,
-/// it is true for no others; if not, the caller must test the original too.
-struct Bound {
+/// A condition translated to SQL. It never has false negatives. Unless it is exact, it can have
+/// false positives, so the caller must also evaluate the original condition.
+struct Predicate {
     sql: String,
     is_exact: bool,
 }
@@ -64,7 +63,7 @@ impl Column {
         }
     }
 
-    /// Returns SQL that is true if any of the values passes a test. `test` writes the SQL for one
+    /// Returns SQL that is true if any value passes `test`, which generates the SQL for a single
     /// value.
     fn any(&self, test: &dyn Fn(&str) -> String) -> String {
         let Self { sql, is_list } = self;
@@ -83,7 +82,7 @@ impl Column {
             return format!("{sql} IN ({constants})");
         }
 
-        // For output fields, an additional test of all values lets the database use its index.
+        // For output fields, a redundant check against all values lets ClickHouse use the index.
         let by_index = if sql.starts_with("fields[") {
             format!("hasAny({VALUES}, [{constants}]) AND ")
         } else {
@@ -94,7 +93,7 @@ impl Column {
 }
 
 fn time(milliseconds: u64) -> String {
-    /// The last time of the type of `received_at`, in the year 2299.
+    /// The latest time that `received_at` can represent (in the year 2299).
     const TIME_MAX: u64 = 10_413_791_999_999;
     format!(
         "fromUnixTimestamp64Milli({}, 'UTC')",
@@ -107,7 +106,7 @@ fn position((at, log_index, log_offset): Key) -> String {
 }
 
 impl Sql {
-    /// Selects the time range of a query.
+    /// Creates conditions for the query's time range.
     pub(super) fn new(query: &Query) -> Self {
         let mut sql = Self::default();
         let conditions = &mut sql.conditions;
@@ -118,26 +117,24 @@ impl Sql {
             conditions.push(format!("received_at < {}", time(until.0)));
         }
 
-        // `after` selects the alerts that are newer than a position, and `cursor` the older ones.
-        for (cursor, order) in [(query.after, '>'), (query.cursor, '<')] {
+        for (cursor, comparison) in [(query.after, '>'), (query.cursor, '<')] {
             let Some(cursor) = cursor else {
                 continue;
             };
-            // The condition on the time alone lets the database skip partitions.
+            // A separate condition on the timestamp enables partition pruning.
             conditions.push(format!(
-                "received_at {order}= {}",
+                "received_at {comparison}= {}",
                 time(cursor.received_at.0)
             ));
             conditions.push(format!(
-                "(received_at, log_index, log_offset) {order} {}",
+                "(received_at, log_index, log_offset) {comparison} {}",
                 position(cursor.key())
             ));
         }
         sql
     }
 
-    /// Returns the `WHERE` clause.
-    pub(super) fn conditions(&self) -> String {
+    pub(super) fn where_clause(&self) -> String {
         if self.conditions.is_empty() {
             String::new()
         } else {
@@ -145,7 +142,7 @@ impl Sql {
         }
     }
 
-    /// Returns names and values of the parameters.
+    /// Returns the parameters as name-value pairs.
     pub(super) fn parameters(&self) -> impl Iterator<Item = (String, &String)> {
         self.parameters
             .iter()
@@ -153,7 +150,7 @@ impl Sql {
             .map(|(index, value)| (format!("param_p{index}"), value))
     }
 
-    /// Selects alerts by their IDs, unless there are none.
+    /// Restricts the query to the given IDs. Does nothing if `alert_ids` is empty.
     pub(super) fn add_ids(&mut self, alert_ids: &[AlertId]) {
         if !alert_ids.is_empty() {
             let ids: Vec<String> = alert_ids.iter().map(|id| format!("'{id}'")).collect();
@@ -162,7 +159,7 @@ impl Sql {
         }
     }
 
-    /// Selects alerts by their positions.
+    /// Restricts the query to the given positions.
     pub(super) fn add_positions(&mut self, positions: &[Key]) {
         let [newest, oldest] = [positions.iter().max(), positions.iter().min()]
             .map(|key| time(key.map_or(0, |key| key.0)));
@@ -175,10 +172,10 @@ impl Sql {
         ));
     }
 
-    /// Adds the conditions of a filter. Returns the conditions that SQL cannot decide exactly,
-    /// which the caller must test.
+    /// Adds a filter's conditions. Returns the ones that have no exact SQL equivalent, which the
+    /// caller must evaluate.
     pub(super) fn add_filter(&mut self, filter: &Filter) -> Filter {
-        let mut rest = Filter {
+        let mut residual = Filter {
             conditions: Vec::new(),
             ..filter.clone()
         };
@@ -187,22 +184,26 @@ impl Sql {
             .iter()
             .flat_map(SearchCondition::conjuncts)
         {
-            let bound = self.expression(&condition, condition.expression());
-            if bound.as_ref().is_none_or(|bound| !bound.is_exact) {
-                rest.conditions.push(condition);
+            let predicate = self.expression(&condition, condition.expression());
+            if predicate
+                .as_ref()
+                .is_none_or(|predicate| !predicate.is_exact)
+            {
+                residual.conditions.push(condition);
             }
-            self.conditions.extend(bound.map(|bound| bound.sql));
+            self.conditions
+                .extend(predicate.map(|predicate| predicate.sql));
         }
 
         if let Some(processes) = &filter.processes {
             let agent = self.parameter(&processes.sender.name);
             self.conditions.push(format!("sender = {agent}"));
         }
-        rest
+        residual
     }
 
-    /// Returns an SQL expression with the values that a block of the local history has in the
-    /// column `name`. In ClickHouse, the indexes of arrays and texts begin at 1.
+    /// Returns the SQL equivalent of the named block column. Note that ClickHouse arrays and
+    /// strings are indexed from 1.
     pub(super) fn column(&mut self, name: &str) -> Column {
         let text = |sql: &str| Column {
             sql: sql.to_owned(),
@@ -213,7 +214,7 @@ impl Sql {
         match name {
             "rule" | "source" | "hostname" => text(name),
             "priority" => {
-                // The table has the name of a priority, and a block has its number, counted from 0.
+                // The table stores priority names, whereas blocks store zero-based numbers.
                 let names = Priority::ALL.map(|priority| format!("'{}'", priority.name()));
                 let names = names.join(", ");
                 text(&format!(
@@ -224,19 +225,19 @@ impl Sql {
             OUTPUT => text(MESSAGE),
             OUTCOME => text("outcome"),
             FINGERPRINT => text("fingerprint"),
-            // The table has no columns for incident and ancestors, so they are read from the JSON.
+            // The table has no incident or ancestor columns, so extract them from the JSON.
             INCIDENT => {
                 let id = "JSONExtractString(alert, 'tiercel', 'incident')";
                 list(format!("arrayFilter(x -> x != '', [{id}])"))
             }
             ANCESTORS => {
-                let names_ancestor = "name = 'proc.pname' OR startsWith(name, 'proc.aname')";
+                let is_ancestor_field = "name = 'proc.pname' OR startsWith(name, 'proc.aname')";
                 let from_fields = format!(
-                    "arrayFlatten(arrayFilter((x, name) -> {names_ancestor}, \
+                    "arrayFlatten(arrayFilter((x, name) -> {is_ancestor_field}, \
                      mapValues(fields), mapKeys(fields)))"
                 );
 
-                // Index 1 is the alert's own process, so its ancestors begin at index 2.
+                // Skip index 1, which is the alert's own process.
                 let ancestors = format!("arraySlice({PROCESS_CHAIN}, 2)");
                 let first_word = "splitByChar(' ', JSONExtractString(x, 'command_line'))[1]";
                 let from_processes = format!("arrayMap(x -> {first_word}, {ancestors})");
@@ -250,49 +251,46 @@ impl Sql {
                     "arrayMap(x -> substring(x, {after_prefix}), {tactic_tags})"
                 ))
             }
-            // The texts are joined with zero bytes, so that a match does not span two of them.
+            // Join with NUL bytes so that a match can't span two values.
             OTHER_TEXT => text(&format!(
                 "arrayStringConcat(arrayConcat([rule], tags, {VALUES}), char(0))"
             )),
-            // The list has the sender, and then the PID and the start time of each process.
+            // The sender, followed by each process's PID and start time.
             PROCESSES => {
                 let pid_and_start = "[JSONExtractRaw(x, 'pid'), JSONExtractRaw(x, 'started_at')]";
                 let pairs = format!("arrayMap(x -> {pid_and_start}, {PROCESS_CHAIN})");
                 list(format!("arrayConcat([sender], arrayFlatten({pairs}))"))
             }
-            // Any other name is an output field. The map `fields` has a list of texts for each.
+            // Anything else is an output field, stored as a string array in the `fields` map.
             _ => list(format!("fields[{}]", self.parameter(name))),
         }
     }
 
-    /// Adds a parameter, and returns its placeholder. The text is escaped, because ClickHouse
-    /// parses it like a value in a tab-separated file.
+    /// Adds a parameter and returns its placeholder. ClickHouse parses parameters as TSV values, so
+    /// they need escaping.
     fn parameter(&mut self, text: &str) -> String {
         let mut escaped = String::new();
-        for letter in text.chars() {
-            match letter {
+        for c in text.chars() {
+            match c {
                 '\\' => escaped.push_str("\\\\"),
                 '\t' => escaped.push_str("\\t"),
                 '\n' => escaped.push_str("\\n"),
                 '\r' => escaped.push_str("\\r"),
-                _ => escaped.push(letter),
+                _ => escaped.push(c),
             }
         }
         self.parameters.push(escaped);
         format!("{{p{}:String}}", self.parameters.len() - 1)
     }
 
-    /// Translates an expression of a condition. Returns `None` if SQL cannot rule out any alert.
-    ///
-    /// The SQL of a `Bound` is true for all matching alerts. If it is exact, it is true for no
-    /// others.
+    /// Translates an expression. Returns `None` if no part of it can be pushed down.
     fn expression(
         &mut self,
         condition: &SearchCondition,
         expression: &Expression,
-    ) -> Option<Bound> {
+    ) -> Option<Predicate> {
         match expression {
-            // Parts that cannot be translated are left out, which only admits more alerts.
+            // Dropping an untranslatable operand is safe because it only widens the result.
             Expression::And(parts) => {
                 let parts: Vec<_> = parts
                     .iter()
@@ -302,12 +300,12 @@ impl Sql {
                     .iter()
                     .all(|part| part.as_ref().is_some_and(|part| part.is_exact));
                 let sql: Vec<String> = parts.into_iter().flatten().map(|part| part.sql).collect();
-                (!sql.is_empty()).then(|| Bound {
+                (!sql.is_empty()).then(|| Predicate {
                     sql: format!("({})", sql.join(" AND ")),
                     is_exact,
                 })
             }
-            // One part that cannot be translated might match any alert.
+            // A single untranslatable operand could match any alert.
             Expression::Or(parts) => {
                 let parts: Option<Vec<_>> = parts
                     .iter()
@@ -316,17 +314,17 @@ impl Sql {
                 let parts = parts?;
                 let is_exact = parts.iter().all(|part| part.is_exact);
                 let sql: Vec<String> = parts.into_iter().map(|part| part.sql).collect();
-                Some(Bound {
+                Some(Predicate {
                     sql: format!("({})", sql.join(" OR ")),
                     is_exact,
                 })
             }
-            // The negation of an inexact condition would exclude alerts that match.
+            // Negating an inexact predicate would exclude matching alerts.
             Expression::Not(part) => {
                 let part = self
                     .expression(condition, part)
                     .filter(|part| part.is_exact)?;
-                Some(Bound {
+                Some(Predicate {
                     sql: format!("NOT {}", part.sql),
                     is_exact: true,
                 })
@@ -337,34 +335,30 @@ impl Sql {
         }
     }
 
-    /// Translates the test of one field. Returns `None` if SQL cannot rule out any alert.
-    ///
-    /// The SQL of a `Bound` is true for all matching alerts. If it is exact, it is true for no
-    /// others.
-    fn check(&mut self, condition: &SearchCondition, check: &Check) -> Option<Bound> {
+    /// Translates a single field check. Returns `None` if it can't be pushed down.
+    fn check(&mut self, condition: &SearchCondition, check: &Check) -> Option<Predicate> {
         let Operand::Field(name) = &check.left else {
             return None;
         };
         let field = condition.field(name)?;
 
-        // A free-text search has the form of a field, which holds the searched text.
+        // A full-text search is represented as a pseudo-field that holds the search text.
         if let Some(text) = field.text() {
             return Some(self.contains(text.as_str()));
         }
 
-        // A matcher on a label can also match alerts that lack the label, so it is not translated.
-        // Status and assignee are not in the table, because they change after an alert was stored.
+        // Label matchers aren't translated because they can match alerts that don't have the label.
+        // Status and assignee aren't in the table because they change after an alert is stored.
         if field.is_label() || ["status", "assignee"].contains(&field.name()) {
             return None;
         }
 
-        let column = self.column(column_of(field.name()));
+        let column = self.column(column_for(field.name()));
         let is_text = matches!(field.value_type(), FieldType::Text | FieldType::Dynamic);
 
-        // Every comparison with a missing value is false. So the existence of the field is the
-        // fallback for each comparison that cannot be translated. `column.any` writes SQL that is
-        // true if a test holds for any value `x` of the column.
-        let exists = Bound {
+        // Comparisons with a missing value are always false, so an untranslatable comparison can
+        // fall back to an existence check.
+        let exists = Predicate {
             sql: column.any(&|x| format!("{x} != {MISSING}")),
             is_exact: false,
         };
@@ -375,15 +369,14 @@ impl Sql {
         } = &check.test
         else {
             // The only other test is `exists`.
-            return Some(Bound {
+            return Some(Predicate {
                 is_exact: is_text,
                 ..exists
             });
         };
 
-        // A modifier says how a comparison treats a list of literals. The SQL joins the tests of
-        // several literals with OR, which fits only `anyof`. But `!= anyof` can mean "equals none
-        // of them", so it is not translated either.
+        // Multiple literals are joined with OR, which is only correct for `anyof`. `!= anyof` is
+        // also excluded because it can mean "equals none of these."
         let is_translatable = match modifier {
             None => true,
             Some(Modifier::AnyOf) => *operator != Operator::NotEqual,
@@ -391,84 +384,85 @@ impl Sql {
         };
         let text = |literal: &Literal| String::from_utf8(literal.bytes.to_vec()).ok();
         let literals: Option<Vec<String>> = right.literals().iter().map(text).collect();
-        let literals = literals.filter(|texts| is_translatable && !texts.is_empty());
+        let literals = literals.filter(|values| is_translatable && !values.is_empty());
 
-        let bound = literals.and_then(|literals| match field.value_type() {
+        let predicate = literals.and_then(|literals| match field.value_type() {
             FieldType::Text | FieldType::Dynamic => {
-                self.text(field, &column, *operator, &literals, &exists.sql)
+                self.compare_text(field, &column, *operator, &literals, &exists.sql)
             }
             FieldType::Signed | FieldType::Unsigned | FieldType::Port | FieldType::Double => {
-                numbers(field, &column, *operator, &literals)
+                compare_numbers(field, &column, *operator, &literals)
             }
-            FieldType::Address => addresses(&column, *operator, &literals),
+            FieldType::Address => compare_addresses(&column, *operator, &literals),
             FieldType::Bytes
             | FieldType::AbsoluteTime
             | FieldType::RelativeTime
             | FieldType::Bool
             | FieldType::Network => None,
         });
-        Some(bound.unwrap_or(exists))
+        Some(predicate.unwrap_or(exists))
     }
 
-    /// Translates a search for a text in all values of an alert.
-    fn contains(&mut self, pattern: &str) -> Bound {
+    /// Translates a full-text search.
+    fn contains(&mut self, pattern: &str) -> Predicate {
         let pattern = self.parameter(pattern);
         let mut sql =
             format!("(arrayExists(x -> match(x, {pattern}), arrayConcat(tags, {VALUES}))");
         for text in [MESSAGE, "hostname", "rule"] {
-            write!(sql, " OR match({text}, {pattern})").expect("writing to a string does not fail");
+            write!(sql, " OR match({text}, {pattern})").expect("writing to a `String` cannot fail");
         }
-        Bound {
+        Predicate {
             sql: sql + ")",
             is_exact: true,
         }
     }
 
-    /// Translates the comparison of a text field with literals. `exists` is SQL that is true if the
-    /// field has a value.
-    fn text(
+    /// Translates a string comparison. `exists` is the SQL existence check for the field.
+    fn compare_text(
         &mut self,
         field: &SearchField,
         column: &Column,
         operator: Operator,
         literals: &[String],
         exists: &str,
-    ) -> Option<Bound> {
-        // The SQL treats the text `<NA>` as a missing value, so it cannot compare with that text.
+    ) -> Option<Predicate> {
+        // The generated SQL treats `<NA>` as missing, so it can't match that string literally.
         if literals.iter().any(|text| format!("'{text}'") == MISSING) {
             return None;
         }
 
-        // Shell patterns become patterns for `LIKE`.
         #[expect(
             clippy::wildcard_enum_match_arm,
-            reason = "the other operators have no patterns"
+            reason = "only glob operators need conversion"
         )]
         let literals: Option<Vec<String>> = match operator {
-            Operator::Glob => literals.iter().map(|text| like(text)).collect(),
+            Operator::Glob => literals.iter().map(|text| glob_to_like(text)).collect(),
             Operator::IgnoreCaseGlob => literals
                 .iter()
-                .map(|text| like(&text.to_ascii_lowercase()))
+                .map(|text| glob_to_like(&text.to_ascii_lowercase()))
                 .collect(),
             _ => Some(literals.to_vec()),
         };
 
-        // The literals are sent as parameters of the query. `constants` has their placeholders.
-        let constants: Vec<String> = literals?.iter().map(|text| self.parameter(text)).collect();
+        let placeholders: Vec<String> = literals?.iter().map(|text| self.parameter(text)).collect();
 
-        // Writes SQL that is true if `test` holds for any value `x` and any constant.
+        // Generates SQL that is true if `test` holds for any combination of value and literal.
         let any = |test: &dyn Fn(&str, &str) -> String| {
             column.any(&|x| {
-                let tests: Vec<String> =
-                    constants.iter().map(|constant| test(x, constant)).collect();
+                let tests: Vec<String> = placeholders
+                    .iter()
+                    .map(|constant| test(x, constant))
+                    .collect();
                 format!("{x} != {MISSING} AND ({})", tests.join(" OR "))
             })
         };
         let sql = match operator {
-            Operator::Equal | Operator::In | Operator::Intersects => column.is_one_of(&constants),
-            // For a field with several values, such as the tags, `!=` must hold for each of them.
-            Operator::NotEqual if field.has_several_values() => {
-                format!("({exists} AND NOT {})", column.is_one_of(&constants))
+            Operator::Equal | Operator::In | Operator::Intersects => {
+                column.is_one_of(&placeholders)
+            }
+            // For a multivalued field such as `tags`, `!=` must hold for every value.
+            Operator::NotEqual if field.is_multi_valued() => {
+                format!("({exists} AND NOT {})", column.is_one_of(&placeholders))
             }
             Operator::NotEqual
             | Operator::Less
@@ -486,38 +480,38 @@ impl Sql {
             Operator::Glob => any(&|x, constant| format!("{x} LIKE {constant}")),
             Operator::IgnoreCaseGlob => any(&|x, constant| format!("lower({x}) LIKE {constant}")),
             Operator::Regex
-            | Operator::RegexAcrossLines
+            | Operator::RegexDotAll
             | Operator::RegexContains
             | Operator::PathMatch
             | Operator::BytesContain
             | Operator::BytesStartWith => return None,
         };
 
-        // The SQL tests whether any item of a list matches. That is exact only for `intersects`:
-        // with `in`, for example, all items must match.
-        Some(Bound {
+        // The SQL checks whether any list item matches, which is only exact for `intersects`. `in`,
+        // for example, requires every item to match.
+        Some(Predicate {
             sql,
             is_exact: !field.is_list() || operator == Operator::Intersects,
         })
     }
 }
 
-/// Translates a comparison with numbers. The database rounds large numbers and reads non-numeric
-/// text as zero, so only the comparison of a priority is exact.
-fn numbers(
+/// Translates a numeric comparison. ClickHouse rounds large numbers and parses non-numeric text as
+/// zero, so only priority comparisons are exact.
+fn compare_numbers(
     field: &SearchField,
     column: &Column,
     operator: Operator,
     literals: &[String],
-) -> Option<Bound> {
-    // An inexact comparison must not exclude an alert that matches, so `<` and `>` admit equal
-    // numbers too, and `!=` is not translated.
+) -> Option<Predicate> {
+    // An inexact comparison must not exclude matching alerts, so relax `<` and `>` to `<=` and
+    // `>=`, and skip `!=`.
     let is_exact = field.name() == "priority";
     #[expect(
         clippy::wildcard_enum_match_arm,
-        reason = "numbers have no other operators"
+        reason = "no other operators apply to numbers"
     )]
-    let relation = match operator {
+    let sql_operator = match operator {
         Operator::Equal | Operator::In | Operator::Intersects => "=",
         Operator::NotEqual if !is_exact => return None,
         Operator::Less if !is_exact => "<=",
@@ -525,8 +519,7 @@ fn numbers(
         _ => operator.text(),
     };
 
-    // Negative numbers of an unsigned field wrap around, and ports can have names. Such literals
-    // are not translated.
+    // Don't translate named ports, or negative literals for unsigned fields (they wrap around).
     let is_signed = field.value_type() == FieldType::Signed;
     let number = |text: &String| {
         text.parse::<f64>()
@@ -535,22 +528,26 @@ fn numbers(
     };
     let numbers: Vec<f64> = literals.iter().map(number).collect::<Option<_>>()?;
 
-    // The table stores all values as text. `x` is the SQL for one value of the column.
+    // The table stores all values as strings.
     let test = |x: &str| {
         let tests = numbers
             .iter()
-            .map(|number| format!("toFloat64OrZero({x}) {relation} {number}"));
+            .map(|number| format!("toFloat64OrZero({x}) {sql_operator} {number}"));
         tests.collect::<Vec<_>>().join(" OR ")
     };
-    Some(Bound {
+    Some(Predicate {
         sql: column.any(&test),
         is_exact,
     })
 }
 
-/// Translates a comparison with IPv4 addresses to a comparison of texts. An IPv4 address can also
-/// be written in IPv6 form, so every value with a colon passes too, and the result is inexact.
-fn addresses(column: &Column, operator: Operator, literals: &[String]) -> Option<Bound> {
+/// Translates an IPv4 address comparison to a string comparison. The result is inexact: an IPv4
+/// address can also be written in IPv6 form, so any value that contains a colon passes.
+fn compare_addresses(
+    column: &Column,
+    operator: Operator,
+    literals: &[String],
+) -> Option<Predicate> {
     let addresses: Option<Vec<String>> = literals
         .iter()
         .map(|text| Some(format!("'{}'", text.parse::<Ipv4Addr>().ok()?)))
@@ -558,18 +555,18 @@ fn addresses(column: &Column, operator: Operator, literals: &[String]) -> Option
     let addresses = addresses
         .filter(|_| operator != Operator::NotEqual)?
         .join(", ");
-    Some(Bound {
+    Some(Predicate {
         sql: column.any(&|x| format!("{x} IN ({addresses}) OR position({x}, ':') > 0")),
         is_exact: false,
     })
 }
 
-/// Converts a shell pattern for `LIKE`; `None` if it contains a bracket expression.
-fn like(pattern: &str) -> Option<String> {
+/// Converts a glob to a `LIKE` pattern. Returns `None` if it contains a bracket expression.
+fn glob_to_like(pattern: &str) -> Option<String> {
     let mut like = String::new();
-    let mut letters = pattern.chars();
-    while let Some(letter) = letters.next() {
-        let literal = match letter {
+    let mut chars = pattern.chars();
+    while let Some(c) = chars.next() {
+        let literal = match c {
             '*' => {
                 like.push('%');
                 continue;
@@ -579,8 +576,8 @@ fn like(pattern: &str) -> Option<String> {
                 continue;
             }
             '[' => return None,
-            '\\' => letters.next()?,
-            _ => letter,
+            '\\' => chars.next()?,
+            _ => c,
         };
         if matches!(literal, '%' | '_' | '\\') {
             like.push('\\');

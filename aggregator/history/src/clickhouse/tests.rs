@@ -3,15 +3,15 @@ use std::net::{Shutdown, TcpListener};
 
 use super::*;
 
-/// Searches through a fake server that sends this HTTP response, or never answers if the response
-/// is empty. Returns the message and the hint of the resulting error.
-fn failure(response: &'static str) -> (String, &'static str) {
+/// Queries a mock server and returns the error message and hint. The server sends `response`, or
+/// hangs if `response` is empty.
+fn query_error(response: &'static str) -> (String, &'static str) {
     let listener = TcpListener::bind(("127.0.0.1", 0)).unwrap();
     let url = Some(format!("http://{}", listener.local_addr().unwrap()));
     let server = std::thread::spawn(move || {
         let (mut stream, _) = listener.accept().unwrap();
 
-        // Without a response, the server only reads until the client times out.
+        // Keep reading until the client times out.
         if response.is_empty() {
             return drop(stream.read_to_end(&mut Vec::new()));
         }
@@ -39,7 +39,7 @@ fn failure(response: &'static str) -> (String, &'static str) {
     };
     let database = ClickHouse::new(&options, runtime.handle().clone()).unwrap();
 
-    // The search must fail soon, even if the server never responds.
+    // The search must fail promptly even if the server never responds.
     let started = Instant::now();
     let error = database
         .query(&Query {
@@ -59,8 +59,7 @@ fn failure(response: &'static str) -> (String, &'static str) {
 
 #[test]
 fn errors_have_a_hint() {
-    // Each case has the server's response (empty if it never answers), a part of the expected
-    // message, and a part of the expected hint.
+    // (response, message substring, hint substring)
     let cases = [
         ("", "timed out", "select a shorter time range"),
         (
@@ -79,10 +78,10 @@ fn errors_have_a_hint() {
             "docs/tasks/history.md",
         ),
     ];
-    for (response, expected, expected_hint) in cases {
-        let (message, hint) = failure(response);
+    for (response, expected_message, expected_hint) in cases {
+        let (message, hint) = query_error(response);
         assert!(
-            message.contains(expected) && hint.contains(expected_hint),
+            message.contains(expected_message) && hint.contains(expected_hint),
             "{message}; {hint}"
         );
     }

@@ -1,4 +1,5 @@
-//! The files of the history, ClickHouse and the rule engine find the same alerts.
+//! Differential tests: the local history, ClickHouse and the rule engine must all match the same
+//! alerts.
 
 use std::net::TcpStream;
 use std::path::Path;
@@ -23,14 +24,14 @@ use tokio::runtime::Runtime;
 
 use crate::backend::counts::HOUR_MS;
 use crate::store::Store;
-use crate::tests::{agent, alert_id, record, store_with};
+use crate::tests::{agent, alert_id, new_row, store_with};
 use crate::{
     Backend, ClickHouse, ClickHouseOptions, FacetQuery, Filter, HistoryAlert, ProcessFilter, Query,
 };
 
 const ALERTS: u64 = 80;
 
-/// Fields with arguments; the catalogue has all others.
+/// Fields that take an argument. The rest come from the field catalog.
 const WITH_ARGUMENT: [&str; 5] = [
     "proc.aname[2]",
     "evt.arg.flags",
@@ -39,8 +40,8 @@ const WITH_ARGUMENT: [&str; 5] = [
     "evt.arg[1]",
 ];
 
-/// Texts that have a meaning in SQL, in patterns, or in the formats of requests.
-const ATTACKS: [&str; 5] = [
+/// Strings with special meaning in SQL, patterns or request encodings.
+const INJECTION_STRINGS: [&str; 5] = [
     "' OR 1=1 -- ",
     "100%_\\",
     "(a|b)*[c]$",
@@ -48,8 +49,8 @@ const ATTACKS: [&str; 5] = [
     "{p0:String}",
 ];
 
-/// Conditions that the rule engine does not know.
-const PROPERTIES: [&str; 40] = [
+/// Conditions that the rule engine doesn't support.
+const SEARCH_ONLY_CONDITIONS: [&str; 40] = [
     "rule = \"It's 100%_ sure\"",
     "rule iglob 'IT?S*'",
     "rule glob \"*[s%]ure\"",
@@ -113,7 +114,7 @@ fn fields() -> Vec<FieldRef> {
         .collect()
 }
 
-/// Values that an alert can have, as JSON, and that a condition can contain, as text.
+/// Returns sample values for a field, for use in both alerts and conditions.
 fn values(field: &FieldRef) -> Vec<Value> {
     if matches!(field.id, FieldId::EvtType | FieldId::SyscallType) {
         return vec![json!("openat"), json!("execve")];
@@ -122,7 +123,7 @@ fn values(field: &FieldRef) -> Vec<Value> {
         FieldType::Text | FieldType::Dynamic | FieldType::Bytes => {
             ["sh", "/etc/shadow", "", "a b", "é", "10"]
                 .into_iter()
-                .chain(ATTACKS)
+                .chain(INJECTION_STRINGS)
                 .map(|text| json!(text))
                 .collect()
         }
@@ -137,12 +138,12 @@ fn values(field: &FieldRef) -> Vec<Value> {
     }
 }
 
-fn constant(value: &Value) -> String {
+fn literal(value: &Value) -> String {
     value.as_str().map_or_else(|| value.to_string(), quote)
 }
 
-/// Returns a random test of the field. Tests are drawn until the rule engine accepts one.
-fn condition(field: &FieldRef, random: &mut StdRng) -> String {
+/// Generates a random condition on `field`, retrying until one compiles.
+fn random_condition(field: &FieldRef, rng: &mut StdRng) -> String {
     const OPERATORS: [&str; 12] = [
         "=",
         "!=",
@@ -160,12 +161,11 @@ fn condition(field: &FieldRef, random: &mut StdRng) -> String {
     let values = values(field);
     loop {
         let (first, second) = (
-            constant(values.choose(random).unwrap()),
-            constant(values.choose(random).unwrap()),
+            literal(values.choose(rng).unwrap()),
+            literal(values.choose(rng).unwrap()),
         );
 
-        // The numbers 0 to 7 choose a special form, and the others one of the operators.
-        let test = match random.random_range(0..8 + OPERATORS.len()) {
+        let test = match rng.random_range(0..8 + OPERATORS.len()) {
             0 => format!("in ({first}, {second})"),
             1 => format!("intersects ({first}, {second})"),
             2 => format!("regex {first}"),
@@ -183,7 +183,7 @@ fn condition(field: &FieldRef, random: &mut StdRng) -> String {
     }
 }
 
-/// A server with the newest version of ClickHouse.
+/// A test server running the latest version of ClickHouse.
 struct Server {
     process: Child,
     runtime: Runtime,
@@ -191,21 +191,18 @@ struct Server {
 }
 
 impl Server {
-    /// Starts the server, or prints why the test skips it.
+    /// Starts the server, or skips the test and returns `None` if it isn't installed.
     fn start() -> Option<Self> {
         let root = Path::new(env!("CARGO_MANIFEST_DIR"));
-        let has_library = |python: &String| {
+        let has_chdb = |python: &String| {
             Command::new(python)
                 .args(["-c", "import chdb"])
                 .output()
                 .is_ok_and(|output| output.status.success())
         };
         let installed = root.join("../../.tools/bin/python3").display().to_string();
-        let Some(python) = [installed, "python3".to_owned()]
-            .into_iter()
-            .find(has_library)
-        else {
-            tiercel_skip::skip("chdb is not installed; `make setup` installs it");
+        let Some(python) = [installed, "python3".to_owned()].into_iter().find(has_chdb) else {
+            tiercel_skip::skip("chdb is not installed; run `make setup`");
             return None;
         };
         let port = tiercel_ports::free_address().unwrap().port();
@@ -232,19 +229,19 @@ impl Server {
         })
     }
 
-    /// Creates the documented table, and fills it as the receiver does.
+    /// Creates the documented table and populates it the same way the receiver does.
     fn database(&self, store: &Store) -> ClickHouse {
         let options = |table: &str| ClickHouseOptions {
             http: self.http.clone(),
             table: table.to_owned(),
         };
 
-        // A misspelt table name gives a clear error.
+        // A misspelled table name produces a clear error.
         let missing = ClickHouse::new(&options("falko"), self.runtime.handle().clone()).unwrap();
         let error = missing.query(&Query::default()).unwrap_err().to_string();
         assert!(error.contains("Unknown table"), "{error}");
 
-        // The table is created with the statement from the manual.
+        // Use the `CREATE TABLE` statement from the manual.
         let manual = include_str!("../../../../docs/tasks/history.md");
         let table = manual
             .split("```sql\n")
@@ -267,12 +264,10 @@ impl Server {
                 .iter()
                 .map(|(_, alert)| serde_json::from_str(&alert.to_json()).unwrap());
 
-            // The body of the request has one line of JSON for each alert.
             let rows: String = documents
                 .map(|document| row(&document).to_string() + "\n")
                 .collect();
-            // Each batch is inserted twice, as after a retry. Searches must still find each alert
-            // once.
+            // Insert each batch twice to simulate a retry. Searches must not return duplicates.
             for _ in 0..2 {
                 self.runtime
                     .block_on(
@@ -292,18 +287,20 @@ impl Drop for Server {
     }
 }
 
-/// Converts the JSON of an archived alert to a row of the documented table in the database.
+/// Converts an archived alert's JSON to a table row.
 fn row(alert: &Value) -> Value {
-    // The key `tiercel` has all that the cluster adds to the keys of Falco.
+    // Everything that the cluster adds to Falco's format is under the `tiercel` key.
     let envelope = &alert["tiercel"];
     let parsed = Alert::from_falco_value(alert).unwrap();
 
-    // The column `fields` maps each output field that has a value to the list of its texts.
+    // The `fields` column maps each nonempty output field to a list of strings.
     let fields = parsed
         .fields
         .iter()
-        .map(|(name, value)| (name.to_string(), json!(value.texts())));
-    let fields: Map<_, _> = fields.filter(|(_, texts)| *texts != json!([])).collect();
+        .map(|(name, value)| (name.to_string(), json!(value.to_strings())));
+    let fields: Map<_, _> = fields
+        .filter(|(_, strings)| *strings != json!([]))
+        .collect();
     let mut row = json!({
         "fields": fields,
         "notified": envelope.get("receivers").unwrap_or(&json!([])),
@@ -328,10 +325,9 @@ fn row(alert: &Value) -> Value {
     row
 }
 
-/// Checks `row` against the requests that the tests of the receiver have recorded, because this
-/// crate cannot call the receiver.
+/// This crate can't call the receiver, so compare against the snapshot from its tests.
 #[test]
-fn rows_are_those_of_the_receiver() {
+fn row_matches_receiver_output() {
     let (_, requests) = include_str!("../../../notify/tests/presets.txt")
         .split_once("=== clickhouse\n")
         .unwrap();
@@ -357,7 +353,7 @@ fn search(condition: &str) -> Query {
     }
 }
 
-/// Returns the numbers of the alerts, which are their fingerprints.
+/// Returns the matching alerts' numbers, which the fixture stores as fingerprints.
 fn find(backend: &dyn Backend, query: &Query) -> Vec<u128> {
     let (found, is_complete) = backend.findings(query, UnixMillis(0)).unwrap();
     assert!(is_complete);
@@ -386,13 +382,12 @@ fn read_pages(backend: &dyn Backend, query: &Query) -> Vec<HistoryAlert> {
     }
 }
 
-/// Checks searches by incident and by ancestor. Alert `n` belongs to incident `n % 3`, or to none
-/// if that is 0. Every second alert has nginx among its processes, and every fifth has cron in an
+/// Checks searches by incident and by ancestor. Alert `n` belongs to incident `n % 3`, where 0
+/// means no incident. Every other alert has nginx as an ancestor, and every fifth has cron in an
 /// output field.
 fn check_incidents_and_ancestors(backend: &dyn Backend) {
-    // `find` returns the numbers of the alerts. Incident 1 has the ID `alert_id(1, 0)`.
     let numbers =
-        |is_wanted: fn(u128) -> bool| Vec::from_iter((1..=ALERTS.into()).filter(|n| is_wanted(*n)));
+        |predicate: fn(u128) -> bool| Vec::from_iter((1..=ALERTS.into()).filter(|n| predicate(*n)));
     assert_eq!(
         find(backend, &search(&format!("incident = {}", alert_id(1, 0)))),
         numbers(|n| n % 3 == 1)
@@ -409,8 +404,7 @@ fn check_incidents_and_ancestors(backend: &dyn Backend) {
         find(backend, &search("proc.aname = cron")),
         numbers(|n| n % 5 == 0)
     );
-    // This finds nothing. `cat` is the process of each alert, and not its own ancestor. A quoted
-    // text searches all texts of an alert, and the ID of its incident is not among them.
+    // A process isn't its own ancestor, and full-text search doesn't cover incident IDs.
     assert_eq!(
         find(
             backend,
@@ -420,9 +414,9 @@ fn check_incidents_and_ancestors(backend: &dyn Backend) {
     );
 }
 
-/// Returns what the pages of findings and incidents count, in a form that can be compared.
+/// Returns the counts behind the finding and incident pages, in a comparable form.
 fn tallies(backend: &dyn Backend, query: &Query) -> Vec<String> {
-    // Alert `n` of the test arrived at hour `n`, so this is the time of the last alert.
+    // The arrival time of the last alert.
     let now = UnixMillis(ALERTS * HOUR_MS);
     let (findings, _) = backend.findings(query, now).unwrap();
     let (incidents, _) = backend.incidents(query).unwrap();
@@ -430,8 +424,7 @@ fn tallies(backend: &dyn Backend, query: &Query) -> Vec<String> {
         .variants(query, &["incident", "rule", "proc.exe"])
         .unwrap();
 
-    // `occurrences` counts alerts by the number that the callback gives to a field value. Any
-    // grouping will do for a comparison, so values of the same length share a number.
+    // Any grouping works for this comparison, so group values by length.
     let (by_length, _) = backend
         .occurrences(query, &["my.number", "proc.exe"], &|_, value| {
             Some(value.len())
@@ -439,35 +432,34 @@ fn tallies(backend: &dyn Backend, query: &Query) -> Vec<String> {
         .unwrap();
     assert!(!findings.is_empty() && !incidents.is_empty() && !by_length.is_empty());
 
-    // Each finding has the position of its oldest alert, which must lead to the same alert too.
+    // Each finding's oldest position must also resolve to the same alert.
     let oldest_alerts = backend
-        .alerts_at(&Vec::from_iter(findings.values().map(|it| it.oldest)))
+        .alerts_at(&Vec::from_iter(
+            findings.values().map(|finding| finding.oldest),
+        ))
         .unwrap();
 
-    // The results are hash maps, so they are printed as lines and sorted.
-    let mut lines = Vec::from_iter(incidents.iter().map(|it| format!("{it:?}")));
-    lines.extend(variants.iter().map(|it| format!("{it:?}")));
-    lines.extend(findings.iter().map(|it| format!("{it:?}")));
-    lines.extend(by_length.iter().map(|it| format!("{it:?}")));
-    lines.extend(oldest_alerts.iter().map(|it| format!("{it:?}")));
+    // Hash maps are unordered, so format the entries and sort them.
+    let mut lines = Vec::from_iter(incidents.iter().map(|entry| format!("{entry:?}")));
+    lines.extend(variants.iter().map(|entry| format!("{entry:?}")));
+    lines.extend(findings.iter().map(|entry| format!("{entry:?}")));
+    lines.extend(by_length.iter().map(|entry| format!("{entry:?}")));
+    lines.extend(oldest_alerts.iter().map(|alert| format!("{alert:?}")));
     lines.sort();
     lines
 }
 
-/// Checks that the database gives the same results as the store, which has the same alerts.
+/// Asserts that the database and the store return the same results for the same alerts.
 fn compare(store: &Store, database: &ClickHouse) {
     check_incidents_and_ancestors(database);
 
-    // `PROPERTIES` are conditions that only searches know, such as on the rule or the priority.
-    for condition in PROPERTIES {
+    for condition in SEARCH_ONLY_CONDITIONS {
         let query = search(condition);
         assert_eq!(find(database, &query), find(store, &query), "{condition}");
     }
 
-    // Histograms, facets and the counts of findings and incidents (`tallies`) are equal, and so are
-    // all pages in both directions. `my.text` and `my.number` are custom fields of the test's
-    // alerts. Alert `n` arrived at hour `n`, so `until` is after the last one.
-    let wanted = FacetQuery {
+    // Compare histograms, facets, tallies, and pagination in both directions.
+    let facet_query = FacetQuery {
         fields: ["rule", "tags", "proc.exe", "my.text", "notified"]
             .map(str::to_owned)
             .into(),
@@ -491,8 +483,8 @@ fn compare(store: &Store, database: &ClickHouse) {
         };
         assert_eq!(histogram(database), histogram(store), "{condition}");
         assert_eq!(
-            database.facets(&query, &wanted).unwrap(),
-            store.facets(&query, &wanted).unwrap(),
+            database.facets(&query, &facet_query).unwrap(),
+            store.facets(&query, &facet_query).unwrap(),
             "{condition}"
         );
         assert_eq!(
@@ -517,7 +509,7 @@ fn compare(store: &Store, database: &ClickHouse) {
         );
     }
 
-    // A page with only the newest alert is equal as a whole, including its cursors.
+    // Compare an entire page, including its cursors.
     let newest = Query {
         limit: 1,
         ..Query::default()
@@ -527,9 +519,8 @@ fn compare(store: &Store, database: &ClickHouse) {
         store.query(&newest).unwrap()
     );
 
-    // Filters that are not written as conditions find the same alerts too: a matcher, and a
-    // process. All alerts of the test have the process with this PID and start time. The period
-    // from hour 5 to hour 70 is arbitrary.
+    // Compare matchers and process filters over an arbitrary time range. Every alert in the fixture
+    // has a process with this PID and start time.
     let matcher = tiercel_detection::Matcher::parse("my.text =~ \"x|7\"")
         .unwrap()
         .condition()
@@ -584,32 +575,31 @@ fn clickhouse_finds_the_same_alerts_with_server() {
     check_conditions(Some(&server));
 }
 
-/// Checks that random conditions find the same alerts in the history as in the rule engine, and
-/// also in the database if there is a server.
+/// Checks that the history (and ClickHouse, if `server` is set) agrees with the rule engine on
+/// random conditions.
 fn check_conditions(server: Option<&Server>) {
-    let mut random = StdRng::seed_from_u64(7);
+    let mut rng = StdRng::seed_from_u64(7);
     let fields = fields();
 
-    // Each alert has a random value for about 70 % of the fields.
+    // Each alert has random values for about 70% of the fields.
     let alerts: Vec<Map<String, Value>> = (0..ALERTS)
         .map(|_| {
             let value = |field: &FieldRef| {
-                let value = values(field).choose(&mut random).unwrap().clone();
+                let value = values(field).choose(&mut rng).unwrap().clone();
                 let value = if field.is_list() {
                     json!([value])
                 } else {
                     value
                 };
-                random.random_bool(0.7).then(|| (field.to_string(), value))
+                rng.random_bool(0.7).then(|| (field.to_string(), value))
             };
             fields.iter().filter_map(value).collect()
         })
         .collect();
 
-    // The other properties of alert `n` follow from remainders of `n`, so that tests can predict
-    // them. Its fingerprint is `n`, which is how `find` reports the alerts of a search.
-    // `pick(count)` is the remainder `n % count` as an index, and alert `n` arrives at hour `n`.
-    let records: Vec<_> = (1..)
+    // Derive the remaining properties from `n` to keep them predictable. Alert `n` has fingerprint
+    // `n` and arrives at hour `n`.
+    let rows: Vec<_> = (1..)
         .zip(&alerts)
         .map(|(n, fields)| {
             let pick = |count: u64| usize::try_from(n % count).unwrap();
@@ -625,12 +615,12 @@ fn check_conditions(server: Option<&Server>) {
                 "rule": rule, "priority": priority.name(), "hostname": host, "source": "syscall", "output_fields": fields,
                 "tags": tags[pick(3)], "output": format!("12:00:00.000000000: {} {rule}", priority.name()),
             });
-            let mut record = record(n, 0, n * HOUR_MS, rule, priority, &host);
+            let mut record = new_row(n, 0, n * HOUR_MS, rule, priority, &host);
             record.fingerprint = Fingerprint(n.into());
             record.body = v1::Alert::from(Alert::from_falco_value(&alert).unwrap()).encode_to_vec().into();
 
-            // The process `cat` comes first, and then its ancestors. Only even alerts have nginx.
-            // The incident of an alert is `n % 3`, where 0 means none.
+            // `cat` is the alert's own process. Only even-numbered alerts have nginx as an
+            // ancestor.
             let process = v1::Process { pid: 7, started_unix_nanos: 5_000_000_000, ..v1::Process::default() };
             let named = |command: &str| v1::Process { command_line: command.to_owned(), ..process.clone() };
             let commands = ["cat x", "sh -c cat x", "nginx -g daemon"];
@@ -643,27 +633,27 @@ fn check_conditions(server: Option<&Server>) {
         .collect();
 
     let per_segment = 40;
-    let (_directory, store) = store_with(&records, per_segment);
+    let (_directory, store) = store_with(&rows, per_segment);
     check_incidents_and_ancestors(&store);
     let database = server.map(|server| server.database(&store));
     database
         .iter()
         .for_each(|database| compare(&store, database));
 
-    // There is one condition for each field, and 100 that combine three fields.
+    // Generate one condition per field, plus 100 that combine three fields.
     let mut conditions: Vec<String> = fields
         .iter()
-        .map(|field| condition(field, &mut random))
+        .map(|field| random_condition(field, &mut rng))
         .collect();
     for _ in 0..50 {
         let [first, second, third] =
-            std::array::from_fn(|_| condition(fields.choose(&mut random).unwrap(), &mut random));
+            std::array::from_fn(|_| random_condition(fields.choose(&mut rng).unwrap(), &mut rng));
         conditions.push(format!("{first} and not ({second} or {third})"));
         conditions.push(format!("({first} or not {second}) and {third}"));
     }
     assert!(conditions.len() >= 200);
 
-    // The rule engine decides which alerts each search must find.
+    // The rule engine is the oracle.
     let events: Vec<FieldMap> = alerts
         .iter()
         .map(|alert| FieldMap::from_json(alert).unwrap())
@@ -684,6 +674,6 @@ fn check_conditions(server: Option<&Server>) {
         matches += expected.len();
     }
 
-    // The comparison would prove little if hardly any condition matched.
+    // Make sure that the test isn't passing vacuously.
     assert!(matches > 500, "{matches}");
 }

@@ -1,7 +1,7 @@
-//! Damage, crashes, backups and old formats.
+//! Tests for corruption, crash recovery, backups and old formats.
 
 use super::*;
-use crate::Contents;
+use crate::CopySummary;
 
 fn numbers(store: &Store) -> Vec<u64> {
     all_alerts(store)
@@ -11,58 +11,56 @@ fn numbers(store: &Store) -> Vec<u64> {
         .collect()
 }
 
-/// One file with three blocks of 1,100 alerts.
+/// Creates a single segment file with three blocks of 1,100 alerts each.
 fn three_blocks() -> (tempfile::TempDir, PathBuf) {
     let (directory, mut store) = store_with(&(1..=3_300).map(shell).collect::<Vec<_>>(), 1_100);
     flush(&store);
-    trim(&mut store, FOREVER, 0);
+    trim(&mut store, KEEP_ALL, 0);
     let [path] = &*segment_files(directory.path()) else {
-        panic!("small segments are merged")
+        panic!("small segments should have been merged")
     };
     (directory, path.clone())
 }
 
 #[test]
-fn any_damaged_byte_loses_one_block_and_searches_say_so() {
-    // The file has 3,300 alerts in three blocks of 1,100.
+fn corrupt_byte_loses_one_block_and_is_reported() {
     let (directory, path) = three_blocks();
     let bytes = fs::read(&path).unwrap();
 
-    // One byte is damaged at a time: each of the first 24, where the header begins, then about 40
-    // spread over the file, one near the border of the first two blocks, and the last one.
+    // Corrupt one byte at a time: the first 24 header bytes, about 40 spread across the file, one
+    // near the first block boundary, and the last byte.
     let third = bytes.len() / 3;
-    for at in (0..24)
+    for offset in (0..24)
         .chain((24..bytes.len()).step_by(bytes.len() / 40))
         .chain([third, bytes.len() - 1])
     {
-        // The files of the previous round are replaced by one with a flipped bit.
+        // Replace the previous iteration's files with a copy that has one bit flipped.
         segment_files(directory.path())
             .iter()
             .for_each(|path| fs::remove_file(path).unwrap());
-        let mut damaged = bytes.clone();
-        damaged[at] ^= 0x10;
-        fs::write(&path, damaged).unwrap();
+        let mut corrupt = bytes.clone();
+        corrupt[offset] ^= 0x10;
+        fs::write(&path, corrupt).unwrap();
 
-        // `skip_to` tells the store that alert 3,300 exists, so that it also notices a missing last
-        // block. The search matches every alert. It either does not read the damaged part, or lacks
-        // one block and says so.
-        let store = Store::open(directory.path(), FOREVER).unwrap();
+        // Advance to alert 3,300 so that the store can detect a missing final block. The search
+        // either never reads the corrupt byte or reports one block as missing.
+        let store = Store::open(directory.path(), KEEP_ALL).unwrap();
         store.skip_to(shell(3_300).cursor);
         let query = Query {
             limit: 9_999,
             ..search("rule exists")
         };
-        // On a busy machine, the usual time limit would end the page early.
+        // The default timeout could cut the page short on a busy machine.
         let page = store
             .page(&query, std::time::Duration::from_secs(60))
             .unwrap();
         assert!(
             page.alerts.len() == 3_300 || (page.alerts.len() == 2_200 && page.missing.is_some()),
-            "byte {at}"
+            "byte {offset}"
         );
 
-        // Verifying finds the damage in any case. Trimming then replaces the file, and leaves a gap
-        // of exactly one block.
+        // Verification always detects the corruption. Trimming then rewrites the file, leaving a
+        // gap of exactly one block.
         store
             .blocks()
             .iter()
@@ -75,23 +73,22 @@ fn any_damaged_byte_loses_one_block_and_searches_say_so() {
                 .map(|gap| gap.alerts())
                 .collect::<Vec<_>>(),
             [1_100],
-            "byte {at}"
+            "byte {offset}"
         );
         assert!(!path.exists());
     }
 }
 
 #[test]
-fn truncated_and_deleted_files_are_gaps() {
-    type Damage = fn(&Path);
+fn truncated_and_deleted_files_become_gaps() {
+    type Corruption = fn(&Path);
 
-    // The file is deleted, emptied, overwritten, or cut in half. The number says how many of its
-    // 3,300 alerts are left: half a file still has the first of its three blocks.
-    let damages: [(Damage, usize); 4] = [
+    // (corruption, surviving alerts). Truncating the file by half preserves its first block.
+    let cases: [(Corruption, usize); 4] = [
         (|path| fs::remove_file(path).unwrap(), 0),
         (|path| fs::write(path, []).unwrap(), 0),
         (
-            |path| fs::write(path, vec![0xff; size_of(path).try_into().unwrap()]).unwrap(),
+            |path| fs::write(path, vec![0xff; disk_usage(path).try_into().unwrap()]).unwrap(),
             0,
         ),
         (
@@ -100,24 +97,25 @@ fn truncated_and_deleted_files_are_gaps() {
                     .write(true)
                     .open(path)
                     .unwrap()
-                    .set_len(size_of(path) / 2)
+                    .set_len(disk_usage(path) / 2)
                     .unwrap()
             },
             1_100,
         ),
     ];
 
-    // Each damage happens once before the store is opened, and once while it is open.
-    for ((damage, left), is_running) in damages.into_iter().flat_map(|it| [(it, false), (it, true)])
+    // Run each case both before and after opening the store.
+    for ((corrupt, remaining), is_open) in cases
+        .into_iter()
+        .flat_map(|case| [(case, false), (case, true)])
     {
         let (directory, path) = three_blocks();
-        let opened_before = is_running.then(|| Store::open(directory.path(), FOREVER).unwrap());
-        damage(&path);
+        let opened_before = is_open.then(|| Store::open(directory.path(), KEEP_ALL).unwrap());
+        corrupt(&path);
         let store =
-            opened_before.unwrap_or_else(|| Store::open(directory.path(), FOREVER).unwrap());
+            opened_before.unwrap_or_else(|| Store::open(directory.path(), KEEP_ALL).unwrap());
 
-        // `skip_to` tells the store that alert 3,300 exists, so that a search for all alerts can
-        // say how many it lacks.
+        // Advance to alert 3,300 so that the search can report how many are missing.
         store.skip_to(shell(3_300).cursor);
         let page = store
             .query(&Query {
@@ -125,32 +123,35 @@ fn truncated_and_deleted_files_are_gaps() {
                 ..search("rule exists")
             })
             .unwrap();
-        assert_eq!(page.alerts.len(), left);
+        assert_eq!(page.alerts.len(), remaining);
         assert!(
             page.missing
                 .unwrap()
-                .contains(&format!(" {} alerts", 3_300 - left))
+                .contains(&format!(" {} alerts", 3_300 - remaining))
         );
     }
 }
 
 #[test]
-fn segment_that_is_overwritten_with_another_one_is_a_gap() {
-    let (directory, store) = store_with(&ten(), 4);
+fn overwritten_segment_becomes_a_gap() {
+    let (directory, store) = store_with(&ten_alerts(), 4);
     let files = segment_files(directory.path());
     fs::copy(&files[1], &files[0]).unwrap();
     let page = store.query(&search("rule exists")).unwrap();
     assert_eq!(
-        (indexes(&page), page.missing.is_some()),
+        (log_indexes(&page), page.missing.is_some()),
         (vec![10, 9, 8, 7, 6, 5], true)
     );
 }
 
 #[test]
-fn other_format_is_an_error_and_not_damage() {
+fn unsupported_format_is_not_treated_as_corruption() {
     for (format, hint) in [
         (7, "install a newer release"),
-        (5, "move the directory away to start without these alerts"),
+        (
+            5,
+            "move the directory elsewhere to start without these alerts",
+        ),
     ] {
         let (directory, path) = three_blocks();
         let mut bytes = fs::read(&path).unwrap();
@@ -159,9 +160,10 @@ fn other_format_is_an_error_and_not_damage() {
         let checksum = crc32fast::hash(&bytes[16..16 + length]);
         bytes[12..16].copy_from_slice(&checksum.to_le_bytes());
         fs::write(&path, &bytes).unwrap();
-        let error = Store::open(directory.path(), FOREVER).unwrap_err();
+        let error = Store::open(directory.path(), KEEP_ALL).unwrap_err();
         let error = tiercel_proto::error::Chain(&error).to_string();
-        let reason = format!("it has format {format}, but this release reads format 6; {hint}");
+        let reason =
+            format!("found format {format}, but this release only supports format 6; {hint}");
         assert!(
             error.contains(path.to_str().unwrap()) && error.ends_with(&reason),
             "{error}"
@@ -171,7 +173,7 @@ fn other_format_is_an_error_and_not_damage() {
 }
 
 #[test]
-fn overlapping_files_of_a_crash_or_of_another_member_have_each_alert_once() {
+fn deduplicates_overlapping_segments() {
     let (directory, _) = three_blocks();
     let (other, store) = store_with(&(1..=4_000).map(shell).collect::<Vec<_>>(), 700);
     flush(&store);
@@ -186,21 +188,24 @@ fn overlapping_files_of_a_crash_or_of_another_member_have_each_alert_once() {
         .unwrap();
     }
     for _ in 0..2 {
-        let store = Store::open(directory.path(), FOREVER).unwrap();
+        let store = Store::open(directory.path(), KEEP_ALL).unwrap();
         assert_eq!(
             (numbers(&store), store.gaps()),
             ((1..=4_000).collect(), vec![])
         );
-        assert_eq!(store.stats.lock().totals.bytes, size_of(directory.path()));
+        assert_eq!(
+            store.stats.lock().totals.bytes,
+            disk_usage(directory.path())
+        );
     }
 }
 
 #[test]
-fn search_reads_segments_that_are_removed_meanwhile() {
+fn removed_segment_stays_readable_during_search() {
     let (directory, path) = three_blocks();
-    let mut store = Store::open(directory.path(), FOREVER).unwrap();
+    let mut store = Store::open(directory.path(), KEEP_ALL).unwrap();
     let blocks = store.blocks();
-    trim(&mut store, NOTHING, 9_999);
+    trim(&mut store, KEEP_NONE, 9_999);
     assert_eq!(
         blocks[0]
             .read(|reader| reader.alerts(&[0]))
@@ -213,30 +218,27 @@ fn search_reads_segments_that_are_removed_meanwhile() {
     assert!(!path.exists());
 }
 
-/// Two members, `first` and `second`, back up their histories into the same directory. `shell(n)`
-/// is the example alert number `n`. The limit of 4 MiB keeps the segments small, so that the backup
-/// has several files.
+/// Two members back up to the same directory. The 4 MiB limit keeps segments small, so the backup
+/// spans multiple files.
 #[test]
-fn backup_gets_only_new_alerts_from_any_member_and_loses_none_that_a_member_lacks() {
+fn backup_is_incremental_across_members() {
     let [first, second, backups, restored] = [(); 4].map(|()| tempfile::tempdir().unwrap());
     let retention = Retention {
         bytes_max: 4 << 20,
-        ..FOREVER
+        ..KEEP_ALL
     };
 
-    // Adds the alerts with these numbers to the history of a member, and backs it up. Returns how
-    // many alerts the backup has afterwards.
+    // Appends alerts to a member's history, backs it up, and returns the backup's alert count.
     let back_up = |directory: &Path, numbers: std::ops::RangeInclusive<u64>| {
         let history = History::open(directory, retention).unwrap();
         append(&history, numbers.map(shell));
-        let contents = history.back_up(backups.path(), || {}).unwrap();
-        assert_eq!(contents.missing, None);
-        contents.alerts
+        let summary = history.back_up(backups.path(), || {}).unwrap();
+        assert_eq!(summary.missing, None);
+        summary.alerts
     };
 
-    // The first member has alerts 1 to 9,000. The second member lacks the oldest alerts. Its backup
-    // adds the newest 500 and keeps the existing files, except perhaps the last one, which can be
-    // merged with the new alerts.
+    // The second member is missing the oldest alerts. Its backup adds the newest 500 and leaves
+    // existing files alone, except for the last one, which may be merged with the new alerts.
     assert_eq!(back_up(first.path(), 1..=9_000), 9_000);
     let before = segment_files_in(backups.path());
     assert_eq!(back_up(second.path(), 8_000..=9_500), 9_500);
@@ -245,18 +247,18 @@ fn backup_gets_only_new_alerts_from_any_member_and_loses_none_that_a_member_lack
         "{before:?}"
     );
 
-    // A damaged file of the backup is repaired from the first member.
+    // A corrupt backup file is repaired from the first member.
     let mut bytes = fs::read(&before[0]).unwrap();
     *bytes.last_mut().unwrap() ^= 1;
     fs::write(&before[0], bytes).unwrap();
     assert_eq!(
         back_up(first.path(), 1..=9_000),
         9_500,
-        "the damaged block is copied again"
+        "the corrupt block should be copied again"
     );
 
     // The restored Raft state ends at alert 9,400. The history still gets all 9,500 alerts.
-    let contents = History::restore(
+    let summary = History::restore(
         backups.path(),
         shell(9_400).cursor,
         restored.path(),
@@ -264,8 +266,8 @@ fn backup_gets_only_new_alerts_from_any_member_and_loses_none_that_a_member_lack
     )
     .unwrap();
     assert_eq!(
-        contents,
-        Contents {
+        summary,
+        CopySummary {
             alerts: 9_500,
             missing: None
         }
@@ -277,54 +279,54 @@ fn backup_gets_only_new_alerts_from_any_member_and_loses_none_that_a_member_lack
 }
 
 #[test]
-fn backup_and_restore_say_what_they_lack() {
-    // The history has three blocks of 1,100 alerts. Each round flips a bit in the middle of one
-    // block.
-    for damaged in 0..3 {
-        let damage = |directory: &Path| {
+fn backup_and_restore_report_missing_alerts() {
+    // Flip a bit in each of the three blocks in turn.
+    for block_index in 0..3 {
+        let corrupt = |directory: &Path| {
             let [path] = &*segment_files_in(directory) else {
-                panic!("small segments are merged")
+                panic!("small segments should have been merged")
             };
             let mut bytes = fs::read(path).unwrap();
 
-            // The middles of the three blocks are at 1/6, 3/6 and 5/6 of the file.
-            let at = bytes.len() * (2 * damaged + 1) / 6;
-            bytes[at] ^= 1;
+            // The block midpoints are at 1/6, 3/6 and 5/6 of the file.
+            let offset = bytes.len() * (2 * block_index + 1) / 6;
+            bytes[offset] ^= 1;
             fs::write(path, bytes).unwrap();
         };
-        let lacks_a_block = |contents: Contents| {
-            assert_eq!(contents.alerts, 2_200);
+        let assert_one_block_missing = |summary: CopySummary| {
+            assert_eq!(summary.alerts, 2_200);
             assert!(
-                contents
+                summary
                     .missing
                     .as_ref()
                     .unwrap()
                     .contains("1100 alerts received "),
-                "{contents:?}"
+                "{summary:?}"
             );
         };
 
-        // The backup of the intact history is complete.
-        let [full_backup, short_backup, restored] = [(); 3].map(|()| tempfile::tempdir().unwrap());
+        // An intact history produces a complete backup.
+        let [full_backup, partial_backup, restored] =
+            [(); 3].map(|()| tempfile::tempdir().unwrap());
         let (directory, _) = three_blocks();
-        let history = History::open(directory.path(), FOREVER).unwrap();
+        let history = History::open(directory.path(), KEEP_ALL).unwrap();
         assert_eq!(
             history.back_up(full_backup.path(), || {}).unwrap(),
-            Contents {
+            CopySummary {
                 alerts: 3_300,
                 missing: None
             }
         );
 
-        // The backup of a damaged history reports the lost block.
-        damage(&directory.path().join("history"));
-        lacks_a_block(history.back_up(short_backup.path(), || {}).unwrap());
+        // Backing up a corrupt history reports the lost block.
+        corrupt(&directory.path().join("history"));
+        assert_one_block_missing(history.back_up(partial_backup.path(), || {}).unwrap());
 
-        // The restore of a damaged backup reports it too.
-        damage(full_backup.path());
+        // Restoring a corrupt backup reports it too.
+        corrupt(full_backup.path());
         let last_alert = shell(3_300).cursor;
-        let contents = History::restore(full_backup.path(), last_alert, restored.path(), FOREVER);
-        lacks_a_block(contents.unwrap());
+        let result = History::restore(full_backup.path(), last_alert, restored.path(), KEEP_ALL);
+        assert_one_block_missing(result.unwrap());
     }
 }
 
@@ -345,29 +347,29 @@ fn unpack(format: u32) -> tempfile::TempDir {
     directory
 }
 
-/// Opens a history of each released format. Each test archive has the `data_dir/history*` of an
-/// aggregator that wrote this format, and that aggregator's export of all alerts.
+/// Each fixture contains `data_dir/history*` from an aggregator that wrote that format, along with
+/// an export of all its alerts.
 #[test]
-fn histories_of_all_formats_are_read() {
+fn reads_every_released_format() {
     let first_released_format = 6;
     for format in first_released_format..=crate::block::FORMAT {
         let directory = unpack(format);
         let exported = fs::read_to_string(directory.path().join("export.ndjson")).unwrap();
 
-        // The second round reads what the first round has left on disk.
+        // The second iteration reads whatever the first left on disk.
         for _ in 0..2 {
-            let history = History::open(directory.path(), FOREVER).unwrap();
+            let history = History::open(directory.path(), KEEP_ALL).unwrap();
             let alerts = all_alerts(&history.store);
             assert_eq!(
                 (alerts.len(), history.store.gaps()),
                 (exported.lines().count(), vec![])
             );
 
-            // Each alert equals its line of the export. That line has the keys of the alert's JSON,
-            // and further keys such as the ID and the outcome.
+            // Each exported line has all of the alert's JSON keys, plus extras such as the ID and
+            // outcome.
             for (alert, line) in alerts.iter().zip(exported.lines()) {
                 let [found, expected]: [serde_json::Value; 2] =
-                    [&*alert.alert_json, line].map(|it| it.parse().unwrap());
+                    [&*alert.alert_json, line].map(|json| json.parse().unwrap());
                 found
                     .as_object()
                     .unwrap()
@@ -379,7 +381,7 @@ fn histories_of_all_formats_are_read() {
                 );
             }
 
-            // The counts of the series include all alerts.
+            // The series counters account for every alert.
             assert_eq!(
                 history
                     .series()
@@ -389,23 +391,23 @@ fn histories_of_all_formats_are_read() {
                 alerts.len() as u64
             );
 
-            // Besides the segments, there is only the file with the series.
+            // The directory contains only segments and the series file.
             let files = fs::read_dir(directory.path().join("history"))
                 .unwrap()
                 .count();
             assert_eq!(
                 files,
                 segment_files(directory.path()).len() + 1,
-                "old segments are deleted"
+                "old segments should be deleted"
             );
         }
     }
 }
 
-/// A file `history.redb` marks a history in an old format. Every operation that opens such a
-/// directory must fail with the same message, and leave its files as they are.
+/// A `history.redb` file indicates the old format. Every operation that opens the directory must
+/// fail with the same message, without modifying any files.
 #[test]
-fn database_of_a_development_build_is_an_error_and_is_not_touched() {
+fn rejects_legacy_database_without_modifying_it() {
     let old = tempfile::tempdir().unwrap();
     let new = tempfile::tempdir().unwrap();
     let files = ["history.redb", "history/1.segment", "history/2.partial"];
@@ -415,19 +417,18 @@ fn database_of_a_development_build_is_an_error_and_is_not_touched() {
         fs::write(path, "old").unwrap();
     }
 
-    // The restore reads the empty backup `new` into `old`. `latest` is only there because two
-    // operations need a position, so any alert will do.
+    // The position is arbitrary, and `new` serves as an empty backup.
     let latest = shell(1).cursor;
     let errors = [
-        History::open(old.path(), FOREVER).unwrap_err(),
-        History::prepare_for_new_log(old.path(), FOREVER, latest.received_at).unwrap_err(),
-        History::restore(new.path(), latest, old.path(), FOREVER).unwrap_err(),
+        History::open(old.path(), KEEP_ALL).unwrap_err(),
+        History::prepare_for_new_log(old.path(), KEEP_ALL, latest.received_at).unwrap_err(),
+        History::restore(new.path(), latest, old.path(), KEEP_ALL).unwrap_err(),
     ];
 
     let expected = format!(
-        "failed to open history {}: it has format 5 or older, which only development builds wrote, \
-         but this release reads format 6; move the file and the directory `history` away to start \
-         without these alerts",
+        "failed to open history {}: found format 5 or older (from a development build), but this \
+         release requires format 6; move the file and the `history` directory elsewhere to start \
+         with an empty history",
         files[0].display()
     );
     for error in errors {
@@ -437,6 +438,6 @@ fn database_of_a_development_build_is_an_error_and_is_not_touched() {
         assert_eq!(fs::read(path).unwrap(), b"old");
     }
 
-    // No file was added to the two in the directory `history`.
+    // No new files were created.
     assert_eq!(fs::read_dir(old.path().join("history")).unwrap().count(), 2);
 }

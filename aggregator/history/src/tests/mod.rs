@@ -1,4 +1,4 @@
-//! Tests of the history with real files.
+//! History tests that use the real filesystem.
 
 mod conditions;
 mod files;
@@ -18,26 +18,32 @@ use tiercel_detection::search::{SearchCondition, quote};
 use tiercel_proto::{AlertId, Generation, Lane, Sequence, SpoolId, v1};
 use tiercel_state::{AlertOutcome, AlertSink as _, ArchiveCursor, Sender, SenderKind, UnixMillis};
 
-use super::queue::{QUEUED_BYTES_MAX, Queue, STALL_MAX};
+use super::queue::{QUEUED_BYTES_MAX, Queue, STALL_TIMEOUT};
 use super::record::Row;
 use super::store::Store;
-use super::trim::Removed;
+use super::trim::TrimStats;
 use super::{Backend, Cursor, FacetQuery, Filter, History, HistoryAlert, Page, Query, Retention};
 
-const FOREVER: Retention = Retention {
+const KEEP_ALL: Retention = Retention {
     age_max: Duration::MAX,
     bytes_max: u64::MAX,
 };
 
-/// Removes all alerts.
-const NOTHING: Retention = Retention {
+const KEEP_NONE: Retention = Retention {
     age_max: Duration::ZERO,
     bytes_max: 0,
 };
 
-/// Creates the row of an alert that was received `at` this millisecond. The log index is also the
-/// alert's number, and decides its PID, its outcome and which of two fingerprints it has.
-fn record(log_index: u64, offset: u32, at: u64, rule: &str, priority: Priority, host: &str) -> Row {
+/// Creates a row that was received `at` milliseconds after the Unix epoch. The alert's number, PID,
+/// outcome and fingerprint are derived from `log_index`.
+fn new_row(
+    log_index: u64,
+    offset: u32,
+    at: u64,
+    rule: &str,
+    priority: Priority,
+    host: &str,
+) -> Row {
     let alert = Alert {
         time: Timestamp(at * 1_000_000),
         rule: rule.into(),
@@ -87,7 +93,7 @@ fn record(log_index: u64, offset: u32, at: u64, rule: &str, priority: Priority, 
 }
 
 fn shell(number: u64) -> Row {
-    record(number, 0, number, "Shell", Priority::Notice, "web-1")
+    new_row(number, 0, number, "Shell", Priority::Notice, "web-1")
 }
 
 fn alert_id(log_index: u64, offset: u32) -> AlertId {
@@ -101,10 +107,10 @@ fn alert_id(log_index: u64, offset: u32) -> AlertId {
 }
 
 /// Ten alerts, one per millisecond: even ones are shells on web-1, odd ones are reads on db-1.
-fn ten() -> Vec<Row> {
+fn ten_alerts() -> Vec<Row> {
     (1..=10)
         .map(|n| match n % 2 {
-            0 => record(
+            0 => new_row(
                 n,
                 0,
                 n,
@@ -112,18 +118,18 @@ fn ten() -> Vec<Row> {
                 Priority::Notice,
                 "web-1",
             ),
-            _ => record(n, 0, n, "Read sensitive file", Priority::Warning, "db-1"),
+            _ => new_row(n, 0, n, "Read sensitive file", Priority::Warning, "db-1"),
         })
         .collect()
 }
 
-/// A store with `per_segment` records in each segment, and the last of them in memory.
-fn store_with(records: &[Row], per_segment: usize) -> (tempfile::TempDir, Store) {
+/// Creates a store with `per_segment` rows per segment, leaving the last chunk in memory.
+fn store_with(rows: &[Row], per_segment: usize) -> (tempfile::TempDir, Store) {
     let directory = tempfile::tempdir().unwrap();
-    let store = Store::open(directory.path(), FOREVER).unwrap();
-    for records in records.chunks(per_segment) {
+    let store = Store::open(directory.path(), KEEP_ALL).unwrap();
+    for chunk in rows.chunks(per_segment) {
         flush(&store);
-        assert_eq!(store.append(records), 0);
+        assert_eq!(store.append(chunk), 0);
     }
     (directory, store)
 }
@@ -132,8 +138,8 @@ fn flush(store: &Store) {
     store.write(true, UnixMillis(0)).unwrap();
 }
 
-/// Applies this retention at the time `now`, as the writer would.
-fn trim(store: &mut Store, retention: Retention, now: u64) -> Removed {
+/// Applies `retention` as the writer would at time `now`.
+fn trim(store: &mut Store, retention: Retention, now: u64) -> TrimStats {
     store.segments.retention = retention;
     store.write(false, UnixMillis(now)).unwrap();
     let removed = store.trim(UnixMillis(now)).unwrap();
@@ -152,15 +158,18 @@ fn segment_files(data_dir: &Path) -> Vec<PathBuf> {
 fn segment_files_in(directory: &Path) -> Vec<PathBuf> {
     let files = fs::read_dir(directory)
         .unwrap()
-        .map(|it| it.unwrap().path());
+        .map(|entry| entry.unwrap().path());
     let mut files: Vec<_> = files
-        .filter(|path| path.extension().is_some_and(|it| it == "alerts"))
+        .filter(|path| {
+            path.extension()
+                .is_some_and(|extension| extension == "alerts")
+        })
         .collect();
     files.sort();
     files
 }
 
-fn indexes(page: &Page) -> Vec<u64> {
+fn log_indexes(page: &Page) -> Vec<u64> {
     page.alerts
         .iter()
         .map(|alert| alert.cursor.position.log_index)
@@ -173,12 +182,12 @@ fn check(query: Query, expected: &[u64]) {
         limit: 100,
         ..query
     };
-    for per_write in [1, 4, 10] {
-        let (_directory, store) = store_with(&ten(), per_write);
+    for per_segment in [1, 4, 10] {
+        let (_directory, store) = store_with(&ten_alerts(), per_segment);
         assert_eq!(
-            indexes(&store.query(&query).unwrap()),
+            log_indexes(&store.query(&query).unwrap()),
             expected,
-            "{per_write} records per write"
+            "{per_segment} rows per segment"
         );
     }
 }
@@ -202,11 +211,8 @@ fn newest_alert_is_first() {
     check(Query::default(), &[10, 9, 8, 7, 6, 5, 4, 3, 2, 1]);
 }
 
-/// `check` searches ten alerts and expects these numbers. Even ones are shells (notice) on web-1,
-/// and odd ones are reads (warning) on db-1. Alert `n` has PID 40000 + n and fingerprint n % 2, and
-/// every fourth alert was notified.
 #[test]
-fn conditions_and_matchers_apply() {
+fn filters_by_conditions_and_matchers() {
     check(search("rule iglob \"terminal SHELL*\""), &[10, 8, 6, 4, 2]);
     check(
         search("hostname = db-1 and priority <= warning"),
@@ -216,9 +222,8 @@ fn conditions_and_matchers_apply() {
     check(search("fingerprint endswith 0"), &[10, 8, 6, 4, 2]);
     check(search("outcome = notified and notified = pager"), &[8, 4]);
 
-    // Matchers, as silences use them, can select alerts too. As in syslog, a smaller priority is
-    // more severe, so the warnings are below `notice`. A missing field, such as `k8s.ns.name`,
-    // matches the empty text.
+    // Silence-style matchers work too. As in syslog, lower numbers are more severe, so
+    // `warning < notice`. A missing field, such as `k8s.ns.name`, matches the empty string.
     let matching = |text: &str| {
         let conditions = vec![
             tiercel_detection::Matcher::parse(text)
@@ -241,11 +246,10 @@ fn conditions_and_matchers_apply() {
         matching("k8s.ns.name = \"\""),
         &[10, 9, 8, 7, 6, 5, 4, 3, 2, 1],
     );
-    // For a matcher, `outcome` is only an output field, which these alerts lack.
+    // Matchers treat `outcome` as an output field, which these alerts don't have.
     check(matching("outcome = notified"), &[]);
 }
 
-/// `check` searches alerts 1 to 10 and expects these numbers. Alert `n` arrived at millisecond `n`.
 #[test]
 fn since_is_inclusive_and_until_exclusive() {
     let at = |milliseconds| Some(UnixMillis(milliseconds));
@@ -282,7 +286,7 @@ fn since_is_inclusive_and_until_exclusive() {
 }
 
 #[test]
-fn text_is_found_in_values_and_not_in_keys() {
+fn text_search_matches_values_but_not_keys() {
     let text = |text: &str| search(&quote(text));
     check(text("CONTAINER"), &[10, 8, 6, 4, 2]);
     check(text("container.id"), &[]);
@@ -294,15 +298,14 @@ fn text_is_found_in_values_and_not_in_keys() {
     check(text("no such thing"), &[]);
 }
 
-/// A message is stored with references in place of the values of its fields. A sender chooses both
-/// the message and the values, so no combination may confuse this encoding.
+/// Stored messages contain field references. The sender controls both the message and the fields,
+/// so the encoding must handle any combination.
 #[test]
-fn any_alert_is_returned_unchanged_and_any_part_of_its_message_is_found() {
-    let mut random = StdRng::seed_from_u64(1);
+fn random_alerts_round_trip_and_are_searchable() {
+    let mut rng = StdRng::seed_from_u64(1);
 
-    // `text(n)` returns a random text of up to `n` pieces. The pieces have a meaning in the
-    // encoding, such as separators.
-    let mut text = |parts_max: usize| -> String {
+    // Build strings from fragments that are significant to the encoding, such as separators.
+    let mut random_text = |parts_max: usize| -> String {
         let parts = [
             "=",
             " ",
@@ -317,20 +320,19 @@ fn any_alert_is_returned_unchanged_and_any_part_of_its_message_is_found() {
             ": Notice ",
             "-1",
         ];
-        (0..random.random_range(0..=parts_max))
-            .map(|_| parts[random.random_range(0..parts.len())])
+        (0..rng.random_range(0..=parts_max))
+            .map(|_| parts[rng.random_range(0..parts.len())])
             .collect()
     };
 
-    // The alerts have values of every type, and a message that repeats the values. The first field
-    // names could collide with the columns that store the rule and the output. All else is copied
-    // from the example alert `shell(1)`.
+    // Cover every value type, repeat the values in the message, and use field names that could
+    // collide with the built-in rule and output columns.
     let mut alerts = Vec::new();
     for _ in 0..300 {
         let list = FieldValue::List(vec![
             FieldValue::Missing,
             FieldValue::List(vec![]),
-            FieldValue::Text(text(2).into()),
+            FieldValue::Text(random_text(2).into()),
         ]);
         let others = [
             FieldValue::Signed(-1),
@@ -339,23 +341,23 @@ fn any_alert_is_returned_unchanged_and_any_part_of_its_message_is_found() {
             FieldValue::Bool(true),
         ];
         let values = [(); 4]
-            .map(|()| FieldValue::Text(text(3).into()))
+            .map(|()| FieldValue::Text(random_text(3).into()))
             .into_iter()
             .chain(others)
             .chain([list]);
         let names = ["rule", "\0output", "x"]
             .map(str::to_owned)
             .into_iter()
-            .chain(std::iter::repeat_with(|| text(2)));
+            .chain(std::iter::repeat_with(|| random_text(2)));
         let fields: Vec<_> = names
             .map(Into::into)
             .zip(values.chain([FieldValue::Missing]))
             .collect();
         let output: String = fields
             .iter()
-            .map(|(_, value)| format!("{}={value}{}", text(1), text(1)))
+            .map(|(_, value)| format!("{}={value}{}", random_text(1), random_text(1)))
             .collect();
-        let tags = [text(1).into(), text(1).into()].into();
+        let tags = [random_text(1).into(), random_text(1).into()].into();
         let message = v1::Alert::from(Alert {
             fields,
             output: output.into(),
@@ -389,25 +391,27 @@ fn any_alert_is_returned_unchanged_and_any_part_of_its_message_is_found() {
             .collect::<Vec<_>>()
     );
 
-    // A search for a quoted text looks at all texts of an alert and ignores case. For a random
-    // text, it finds as many alerts as the plain comparison in `contains` does.
+    // Full-text search must agree with a naive case-insensitive substring search.
     for _ in 0..200 {
-        let wanted = text(4);
+        let needle = random_text(4);
         let contains = |alert: &&Alert| {
-            let values = alert.fields.iter().flat_map(|(_, value)| value.texts());
+            let values = alert
+                .fields
+                .iter()
+                .flat_map(|(_, value)| value.to_strings());
             let others = [alert.message(), &alert.rule, &alert.hostname]
                 .into_iter()
-                .chain(alert.tags.iter().map(|it| &**it));
+                .chain(alert.tags.iter().map(|tag| &**tag));
             values
                 .chain(others.map(Into::into))
-                .any(|it| it.to_lowercase().contains(&wanted.to_lowercase()))
+                .any(|haystack| haystack.to_lowercase().contains(&needle.to_lowercase()))
         };
-        if !wanted.is_empty() && !wanted.contains('\0') {
-            let found = store.query(&search(&quote(&wanted))).unwrap().alerts.len();
+        if !needle.is_empty() && !needle.contains('\0') {
+            let found = store.query(&search(&quote(&needle))).unwrap().alerts.len();
             assert_eq!(
                 found,
                 expected.iter().filter(contains).count(),
-                "{wanted:?}"
+                "{needle:?}"
             );
         }
     }
@@ -419,8 +423,7 @@ fn decoded(row: &Row) -> Alert {
 
 #[test]
 fn alerts_with_thousands_of_fields_get_small_blocks() {
-    // `shell(n)` is an ordinary alert with the number `n`. `wide(n)` is the same alert with 20,000
-    // fields, whose names no other alert has.
+    // Each wide alert has 20,000 uniquely named fields.
     let wide = |n| {
         let fields = (0..20_000)
             .map(|field| (format!("{n}.{field}").into(), FieldValue::Unsigned(1)))
@@ -436,8 +439,8 @@ fn alerts_with_thousands_of_fields_get_small_blocks() {
         }
     };
 
-    // All 102 alerts would fit into one segment. But a block has a limit for rows times columns,
-    // and each field name is a column, so the two wide alerts get a block of their own.
+    // All 102 alerts fit in one segment, but a block limits its cell count (rows times columns), so
+    // the two wide alerts get their own block.
     let rows: Vec<_> = (1..=100).map(shell).chain((101..=102).map(wide)).collect();
     let per_segment = 1_000;
     let (_directory, store) = store_with(&rows, per_segment);
@@ -459,7 +462,7 @@ fn alerts_with_thousands_of_fields_get_small_blocks() {
 
 #[test]
 fn pages_have_no_gaps_or_duplicates() {
-    let (_directory, store) = store_with(&ten(), 4);
+    let (_directory, store) = store_with(&ten_alerts(), 4);
     let mut query = Query {
         limit: 3,
         ..Query::default()
@@ -467,7 +470,7 @@ fn pages_have_no_gaps_or_duplicates() {
     let mut seen = Vec::new();
     for _ in 0..10 {
         let page = store.query(&query).unwrap();
-        seen.extend(indexes(&page));
+        seen.extend(log_indexes(&page));
         query.cursor = page.next_cursor;
         if query.cursor.is_none() {
             break;
@@ -477,21 +480,20 @@ fn pages_have_no_gaps_or_duplicates() {
 }
 
 #[test]
-fn stopped_search_continues_from_its_cursor() {
-    // The blocks have alerts 1 to 4, 5 to 8, and 9 to 10. Only alert 1 has the text `C:\1"`. The
-    // search writes its backslash as `\x5c` and its quote as `\x22`.
-    let (_directory, store) = store_with(&ten(), 4);
+fn timed_out_search_resumes_from_cursor() {
+    // The blocks hold alerts 1-4, 5-8 and 9-10. Only alert 1 contains `C:\1"`.
+    let (_directory, store) = store_with(&ten_alerts(), 4);
     let mut query = Query {
         limit: 5,
         ..search("\"C:\\x5c1\\x22\"")
     };
 
-    // With a time limit of zero, each page searches one block, beginning with the newest.
+    // With a zero timeout, each page searches exactly one block, newest first.
     let mut pages = Vec::new();
     loop {
         let page = store.page(&query, Duration::ZERO).unwrap();
         pages.push((
-            indexes(&page),
+            log_indexes(&page),
             page.next_cursor.map(|cursor| cursor.position.log_index),
         ));
         query.cursor = page.next_cursor;
@@ -500,9 +502,8 @@ fn stopped_search_continues_from_its_cursor() {
         }
     }
 
-    // Each pair has the alerts of a page, and the alert at which its cursor points. That is the
-    // oldest alert of the block just searched. The search stops after the last block too, so a
-    // fourth, empty page is needed to report the end.
+    // Each cursor points to the oldest alert in the block just searched. The search also times out
+    // after the last block, so it takes an empty fourth page to signal the end.
     assert_eq!(
         pages,
         [
@@ -515,39 +516,39 @@ fn stopped_search_continues_from_its_cursor() {
 }
 
 #[test]
-fn stopped_search_never_returns_to_newer_alerts() {
-    let (_directory, store) = store_with(&ten(), 6);
+fn timed_out_search_never_revisits_newer_alerts() {
+    let (_directory, store) = store_with(&ten_alerts(), 6);
     let query = Query {
         limit: 5,
-        cursor: Some(Cursor::from(ten()[2].cursor)),
+        cursor: Some(Cursor::from(ten_alerts()[2].cursor)),
         ..Query::default()
     };
     let page = store.page(&query, Duration::ZERO).unwrap();
     assert_eq!(
-        (indexes(&page), page.next_cursor),
-        (vec![2, 1], Some(Cursor::from(ten()[0].cursor)))
+        (log_indexes(&page), page.next_cursor),
+        (vec![2, 1], Some(Cursor::from(ten_alerts()[0].cursor)))
     );
 }
 
 #[test]
 fn after_returns_only_newer_alerts() {
-    let (_directory, store) = store_with(&ten(), 10);
-    let eighth = Cursor::from(ten()[7].cursor);
+    let (_directory, store) = store_with(&ten_alerts(), 10);
+    let eighth = Cursor::from(ten_alerts()[7].cursor);
     let newer = Query {
         after: Some(eighth),
         limit: 100,
         ..Query::default()
     };
-    assert_eq!(indexes(&store.query(&newer).unwrap()), [10, 9]);
+    assert_eq!(log_indexes(&store.query(&newer).unwrap()), [10, 9]);
     let head = store.query(&newer).unwrap().head;
-    assert_eq!(head, Some(Cursor::from(ten()[9].cursor)));
-    let none = Query {
+    assert_eq!(head, Some(Cursor::from(ten_alerts()[9].cursor)));
+    let after_head = Query {
         after: head,
         limit: 100,
         ..Query::default()
     };
     assert_eq!(
-        store.query(&none).unwrap(),
+        store.query(&after_head).unwrap(),
         Page {
             head,
             ..Page::default()
@@ -555,50 +556,47 @@ fn after_returns_only_newer_alerts() {
     );
 }
 
-/// The store has alerts 1 to 10, in segments of 1, 4 or 10 alerts. `trim` applies a retention at
-/// the given millisecond, and returns how many alerts it has removed.
 #[test]
 fn expired_alerts_are_removed() {
     for per_segment in [1, 4, 10] {
-        let (_directory, mut store) = store_with(&ten(), per_segment);
+        let (_directory, mut store) = store_with(&ten_alerts(), per_segment);
         let by_age = Retention {
             age_max: Duration::from_millis(3),
             bytes_max: u64::MAX,
         };
 
-        // Alert `n` arrived at millisecond `n`. At millisecond 10, alerts 1 to 6 are older than the
-        // limit of 3 ms. A second call finds nothing more to remove.
+        // At 10ms, alerts 1-6 are more than 3ms old. Trimming again is a no-op.
         flush(&store);
         assert_eq!(
             trim(&mut store, by_age, 10),
-            Removed {
+            TrimStats {
                 expired: 6,
-                ..Removed::default()
+                ..TrimStats::default()
             }
         );
-        assert_eq!(trim(&mut store, by_age, 10), Removed::default());
+        assert_eq!(trim(&mut store, by_age, 10), TrimStats::default());
 
-        let left = store
+        let remaining = store
             .query(&Query {
                 limit: 100,
                 ..Query::default()
             })
             .unwrap();
-        assert_eq!(indexes(&left), [10, 9, 8, 7]);
+        assert_eq!(log_indexes(&remaining), [10, 9, 8, 7]);
         assert!(get(&store, alert_id(6, 0)).is_none());
         assert!(get(&store, alert_id(7, 0)).is_some());
         assert_eq!(store.stats.lock().totals.records, 4);
 
-        // A retention that keeps nothing removes the other four alerts and a new one.
+        // Zero retention removes the remaining four alerts, plus a new one.
         store.append(&[shell(11)]);
         assert_eq!(
-            trim(&mut store, NOTHING, 99).expired,
+            trim(&mut store, KEEP_NONE, 99).expired,
             5,
-            "also one in memory"
+            "the in-memory alert should expire too"
         );
 
-        // Expired alerts are no gap, even if the retention is made longer afterwards.
-        store.segments.retention = FOREVER;
+        // Expired alerts don't become a gap, even if retention is later extended.
+        store.segments.retention = KEEP_ALL;
         assert_eq!(
             (store.stats.lock().totals.records, store.gaps()),
             (0, vec![])
@@ -606,28 +604,27 @@ fn expired_alerts_are_removed() {
     }
 }
 
-/// Writes three times as many bytes of alerts as `bytes_max`, and checks after each batch that the
-/// files stay within that limit. Returns the store and the number of alerts that were written.
+/// Writes `3 * bytes_max` of alerts, asserting after each batch that disk usage stays within the
+/// limit. Returns the store and the number of alerts written.
 ///
-/// The alerts are numbered from 1, and alert `n` arrives at millisecond `n`. `sender_of` returns
-/// the sender and the priority for each number.
+/// Alerts are numbered from 1, and alert `n` arrives at `n` milliseconds.
 fn flood(
     directory: &Path,
     bytes_max: u64,
-    sender_of: impl Fn(u64) -> (Sender, Priority),
+    sender_for: impl Fn(u64) -> (Sender, Priority),
 ) -> (Store, u64) {
     let retention = Retention {
         age_max: Duration::MAX,
         bytes_max,
     };
     let mut store = Store::open(directory, retention).unwrap();
-    let mut random = StdRng::seed_from_u64(1);
+    let mut rng = StdRng::seed_from_u64(1);
     let (mut log_index, mut written) = (0, 0);
     while written < 3 * bytes_max {
         let mut next = || {
             log_index += 1;
-            let (sender, priority) = sender_of(log_index);
-            let record = record(
+            let (sender, priority) = sender_for(log_index);
+            let record = new_row(
                 log_index,
                 0,
                 log_index,
@@ -635,13 +632,12 @@ fn flood(
                 priority,
                 &format!("host-{}", log_index % 50),
             );
-            // A random message hardly compresses: these 4,000 bytes shrink to about 3,300.
+            // Random text barely compresses: these 4,000 bytes shrink to about 3,300.
             let output = (0..4_000)
-                .map(|_| char::from(random.random_range(b'!'..=b'~')))
+                .map(|_| char::from(rng.random_range(b'!'..=b'~')))
                 .collect();
 
-            // If encoded protobuf messages are joined, the fields of the second replace those of
-            // the first.
+            // When protobuf messages are concatenated, later fields override earlier ones.
             let replacement = v1::Alert {
                 output,
                 priority: priority.number().into(),
@@ -656,27 +652,24 @@ fn flood(
         };
 
         let batch: Vec<_> = (0..20).map(|_| next()).collect();
-        written += batch
-            .iter()
-            .map(|record| record.body.len() as u64)
-            .sum::<u64>();
+        written += batch.iter().map(|row| row.body.len() as u64).sum::<u64>();
         store.append(&batch);
         trim(&mut store, retention, log_index);
         let size = store.stats.lock().totals.bytes;
-        assert_eq!(size, size_of(directory));
+        assert_eq!(size, disk_usage(directory));
         assert!(size <= bytes_max, "{size} bytes after {log_index} alerts");
     }
     (store, log_index)
 }
 
-fn size_of(path: &Path) -> u64 {
+fn disk_usage(path: &Path) -> u64 {
     let metadata = fs::metadata(path).unwrap();
     if metadata.is_file() {
         return metadata.len();
     }
     fs::read_dir(path)
         .unwrap()
-        .map(|entry| size_of(&entry.unwrap().path()))
+        .map(|entry| disk_usage(&entry.unwrap().path()))
         .sum()
 }
 
@@ -696,47 +689,49 @@ fn all_alerts(store: &Store) -> Vec<HistoryAlert> {
     }
 }
 
-/// Floods a history of `bytes_max`, and checks that each sender keeps all its alerts, or at least
-/// half of an equal share. Each sender comes with its weight in the traffic.
+/// Floods a history with weighted traffic from `senders`. Asserts that each sender keeps either all
+/// of its alerts or at least half of an even split.
 #[track_caller]
-fn check_shares(bytes_max: u64, senders: &[(u64, Sender)]) {
+fn check_quotas(bytes_max: u64, senders: &[(u64, Sender)]) {
     let total: u64 = senders.iter().map(|(weight, _)| weight).sum();
-    let sender_of = |n: u64| {
-        let mut place = n * 7 % total;
+    let sender_for = |n: u64| {
+        let mut offset = n * 7 % total;
         let chosen = senders.iter().find(|(weight, _)| {
-            let is_here = place < *weight;
-            place = place.saturating_sub(*weight);
-            is_here
+            let is_chosen = offset < *weight;
+            offset = offset.saturating_sub(*weight);
+            is_chosen
         });
         (chosen.unwrap().1.clone(), Priority::Notice)
     };
     let directory = tempfile::tempdir().unwrap();
-    let (store, written) = flood(directory.path(), bytes_max, sender_of);
-    let left = all_alerts(&store);
-    let fair = left.len() / senders.len() / 2;
+    let (store, written) = flood(directory.path(), bytes_max, sender_for);
+    let remaining = all_alerts(&store);
+    let kept_min = remaining.len() / senders.len() / 2;
     for (_, sender) in senders {
-        let sent = (1..=written).filter(|n| sender_of(*n).0 == *sender).count();
-        let kept = left.iter().filter(|alert| alert.sender == *sender).count();
+        let sent = (1..=written)
+            .filter(|n| sender_for(*n).0 == *sender)
+            .count();
+        let kept = remaining
+            .iter()
+            .filter(|alert| alert.sender == *sender)
+            .count();
         assert!(
-            kept >= sent.min(fair),
-            "{sender:?} sent {sent}, has {kept} of {}",
-            left.len()
+            kept >= sent.min(kept_min),
+            "{sender:?} sent {sent} alerts but has only {kept} of the remaining {}",
+            remaining.len()
         );
     }
 }
 
-/// `check_shares` floods a history of the given size, and asserts that each sender keeps all its
-/// alerts, or at least half of an equal share. The number before a sender is its weight in the
-/// traffic.
 #[test]
-fn one_sender_does_not_evict_the_alerts_of_others() {
+fn noisy_sender_cannot_crowd_out_others() {
     let client = |name: &str| Sender {
         kind: SenderKind::HttpInput,
         name: name.into(),
     };
 
-    // The history has 2 MiB. One agent sends 97 % of the alerts.
-    check_shares(
+    // One agent sends 97% of the alerts.
+    check_quotas(
         2 << 20,
         &[
             (1, agent("web-1")),
@@ -747,7 +742,7 @@ fn one_sender_does_not_evict_the_alerts_of_others() {
     );
 
     // An agent and an HTTP client with the same name are different senders.
-    check_shares(
+    check_quotas(
         2 << 20,
         &[
             (1, agent("10.0.0.2")),
@@ -757,7 +752,7 @@ fn one_sender_does_not_evict_the_alerts_of_others() {
     );
 
     // Each sender sends twice as much as the one before.
-    check_shares(
+    check_quotas(
         2 << 20,
         &[
             (1, agent("a")),
@@ -788,15 +783,15 @@ fn critical_alerts_are_evicted_last() {
 }
 
 #[test]
-fn remaining_alerts_are_found_after_others_were_evicted() {
+fn finds_remaining_alerts_after_eviction() {
     let directory = tempfile::tempdir().unwrap();
 
-    // `flood` writes three times as much as the history of 2 MiB can hold. `web-2` sends nine of
-    // ten alerts, so the eviction removes its alerts from between those of `web-1`.
+    // `web-2` sends 90% of the alerts, so the evicted alerts are interleaved with surviving ones
+    // from `web-1`.
     let sender = |n| agent(if n % 10 == 0 { "web-1" } else { "web-2" });
     let (store, written) = flood(directory.path(), 2 << 20, |n| (sender(n), Priority::Notice));
 
-    // The flood has evicted alerts. The others are listed newest first, and are found by their IDs.
+    // The surviving alerts are listed newest first and can be looked up by ID.
     let alerts = all_alerts(&store);
     assert_eq!(alerts.len() as u64, store.stats.lock().totals.records);
     assert!(
@@ -808,14 +803,13 @@ fn remaining_alerts_are_found_after_others_were_evicted() {
         .iter()
         .for_each(|alert| assert_eq!(get(&store, alert.alert_id).as_ref(), Some(alert)));
 
-    // The alerts were written with the numbers from 1. Those that are not listed are not found by
-    // their IDs either.
+    // Evicted alerts can't be looked up by ID.
     let evicted =
         (1..=written).filter(|n| alerts.iter().all(|alert| alert.alert_id != alert_id(*n, 0)));
     evicted.for_each(|n| assert_eq!(get(&store, alert_id(n, 0)), None));
-    assert_eq!(store.gaps(), [], "evicted alerts are not missing");
+    assert_eq!(store.gaps(), [], "evicted alerts should not count as a gap");
 
-    // After a restart the alerts are the same, and no unfinished file takes up space.
+    // A restart preserves the alerts and cleans up partially written files.
     flush(&store);
     drop(store);
     fs::write(
@@ -823,30 +817,28 @@ fn remaining_alerts_are_found_after_others_were_evicted() {
         "left by a crash",
     )
     .unwrap();
-    let reopened = Store::open(directory.path(), FOREVER).unwrap();
+    let reopened = Store::open(directory.path(), KEEP_ALL).unwrap();
     assert_eq!(all_alerts(&reopened), alerts);
     assert_eq!(
         reopened.stats.lock().totals.bytes,
-        size_of(directory.path())
+        disk_usage(directory.path())
     );
 }
 
 #[test]
-fn alerts_of_a_large_write_are_found_by_id() {
-    // All 5,000 alerts belong to log entry 7, and differ in their offset. `record` would give all
-    // of them the number 7, so they are numbered from 1 afterwards.
+fn finds_alerts_in_large_batch_by_id() {
+    // All 5,000 alerts share one log entry, so they have to be numbered explicitly.
     let log_index = 7;
     let at = 7;
     let mut burst: Vec<_> = (0..5_000)
-        .map(|offset| record(log_index, offset, at, "Burst", Priority::Notice, "web-1"))
+        .map(|offset| new_row(log_index, offset, at, "Burst", Priority::Notice, "web-1"))
         .collect();
     (1..)
         .zip(&mut burst)
         .for_each(|(number, row)| row.cursor.number = number);
     let (_directory, store) = store_with(&burst, burst.len());
 
-    // The alerts are listed in order, and each is found by its ID unless the filter excludes it.
-    // Both `all_alerts` and `find` return the newest alert first.
+    // The alerts are listed in order and can be found by ID, unless the filter excludes them.
     let ids: Vec<_> = all_alerts(&store)
         .iter()
         .rev()
@@ -854,10 +846,7 @@ fn alerts_of_a_large_write_are_found_by_id() {
         .collect();
     assert_eq!(
         ids,
-        burst
-            .iter()
-            .map(|record| record.alert_id)
-            .collect::<Vec<_>>()
+        burst.iter().map(|row| row.alert_id).collect::<Vec<_>>()
     );
     let found = store.find(&ids, &Filter::default()).unwrap();
     assert_eq!(
@@ -875,7 +864,7 @@ fn alerts_of_a_large_write_are_found_by_id() {
 }
 
 #[test]
-fn later_of_two_alerts_with_the_same_id_is_found() {
+fn duplicate_id_resolves_to_newest_alert() {
     let rows: Vec<_> = (1..)
         .zip([1, 2, 3, 2, 3, 3])
         .map(|(n, id)| Row {
@@ -896,7 +885,7 @@ fn later_of_two_alerts_with_the_same_id_is_found() {
 
 #[test]
 fn alert_is_found_by_id() {
-    let (_directory, store) = store_with(&ten(), 10);
+    let (_directory, store) = store_with(&ten_alerts(), 10);
     let found = get(&store, alert_id(5, 0)).unwrap();
     assert_eq!(
         (found.alert_id, found.seen, found.fingerprint),
@@ -904,24 +893,23 @@ fn alert_is_found_by_id() {
     );
     let alert: serde_json::Value = serde_json::from_str(&found.alert_json).unwrap();
     assert_eq!(alert["output_fields"]["proc.cmdline"], "cat \"C:\\5\" é");
-    assert_eq!(found.outcome, ten()[4].outcome);
+    assert_eq!(found.outcome, ten_alerts()[4].outcome);
     assert!(get(&store, alert_id(11, 0)).is_none());
 }
 
 #[test]
-fn cached_alert_obeys_filter_and_retention() {
-    // The store has alerts 1 to 10. Alert `n` arrived at millisecond `n`.
+fn cache_respects_filter_and_retention() {
     let per_segment = 1;
-    let (_folder, mut store) = store_with(&ten(), per_segment);
+    let (_directory, mut store) = store_with(&ten_alerts(), per_segment);
 
-    // Reading alert 3 by its ID puts it into the cache, where its position is the key.
+    // Looking up an alert caches it.
     let alert = get(&store, alert_id(3, 0)).unwrap();
     assert_eq!(
         store.cache.lock().get([alert.cursor.key()].into_iter()),
         Some(vec![alert.clone()])
     );
 
-    // A filter that does not match hides the cached alert.
+    // Filters still apply on a cache hit.
     assert_eq!(
         store
             .find(&[alert.alert_id], &search("hostname = other").filter)
@@ -929,8 +917,7 @@ fn cached_alert_obeys_filter_and_retention() {
         []
     );
 
-    // At millisecond 10, the alert from millisecond 3 has expired, and the cache must not return
-    // it.
+    // The cache must not return an expired alert.
     trim(
         &mut store,
         Retention {
@@ -949,22 +936,22 @@ fn cached_alert_obeys_filter_and_retention() {
 }
 
 #[test]
-fn full_cache_is_emptied_and_counted() {
-    let (_folder, store) = store_with(&ten(), 10);
-    let large = all_alerts(&store).into_iter().map(|it| HistoryAlert {
+fn full_cache_is_cleared_and_reports_evictions() {
+    let (_directory, store) = store_with(&ten_alerts(), 10);
+    let large = all_alerts(&store).into_iter().map(|alert| HistoryAlert {
         alert_json: "x".repeat(1 << 20),
-        ..it
+        ..alert
     });
     let mut cache = crate::cache::AlertCache::default();
     assert_eq!(
-        Vec::from_iter(large.map(|it| cache.add(&[it.clone(), it]))),
+        Vec::from_iter(large.map(|alert| cache.add(&[alert.clone(), alert]))),
         [0, 0, 0, 0, 0, 0, 0, 8, 0, 0]
     );
 }
 
 #[test]
 fn cursor_round_trips_as_text() {
-    let cursor = Cursor::from(ten()[4].cursor);
+    let cursor = Cursor::from(ten_alerts()[4].cursor);
     assert_eq!(cursor.to_string().parse::<Cursor>(), Ok(cursor));
     assert!("12-x-0".parse::<Cursor>().is_err());
     assert!("12-1-0-7".parse::<Cursor>().is_err());
@@ -972,11 +959,11 @@ fn cursor_round_trips_as_text() {
 
 #[test]
 fn invalid_alert_does_not_block_later_ones() {
-    let mut records = ten();
-    records[3].body = vec![0xff].into();
-    let (_directory, store) = store_with(&records, 10);
+    let mut rows = ten_alerts();
+    rows[3].body = vec![0xff].into();
+    let (_directory, store) = store_with(&rows, 10);
     assert_eq!(
-        indexes(&store.query(&search("rule exists")).unwrap()),
+        log_indexes(&store.query(&search("rule exists")).unwrap()),
         [10, 9, 8, 7, 6, 5, 3, 2, 1]
     );
 }
@@ -996,9 +983,9 @@ fn series_persist_after_restart_and_retention() {
         },
     )
     .unwrap();
-    append(&history, ten());
+    append(&history, ten_alerts());
     drop(history);
-    let history = History::open(directory.path(), FOREVER).unwrap();
+    let history = History::open(directory.path(), KEEP_ALL).unwrap();
     let counts: Vec<_> = history
         .series()
         .into_iter()
@@ -1010,35 +997,36 @@ fn series_persist_after_restart_and_retention() {
     );
 }
 
-/// `ten()` returns the example alerts 1 to 10, and `shell(n)` one with the number `n`. The history
-/// notices missing alerts by these numbers.
 #[test]
-fn appended_alerts_are_written_once_and_skipped_ones_are_a_gap() {
+fn deduplicates_replayed_alerts_and_reports_gaps() {
     let directory = tempfile::tempdir().unwrap();
-    let history = History::open(directory.path(), FOREVER).unwrap();
+    let history = History::open(directory.path(), KEEP_ALL).unwrap();
 
-    // A flush writes the ten alerts to one file, and the last of them is the head of the history.
-    append(&history, ten());
+    // Flushing writes all ten alerts to a single file and advances the head.
+    append(&history, ten_alerts());
     history.flush();
     assert_eq!(
         (history.head(), segment_files(directory.path()).len()),
-        (Some(ten()[9].cursor.into()), 1)
+        (Some(ten_alerts()[9].cursor.into()), 1)
     );
 
     // The directory cannot be opened twice.
     assert!(
-        History::open(directory.path(), FOREVER)
+        History::open(directory.path(), KEEP_ALL)
             .unwrap_err()
             .to_string()
             .contains("failed to access history")
     );
 
-    // After a restart, alerts 1 to 11 are replayed and not stored again. The eight alerts 12 to 19
-    // never arrive, so with alert 20 the history has twelve.
+    // Alerts 1-11 are replayed after a restart but aren't stored again. Alerts 12-19 never arrive,
+    // so alert 20 brings the total to 12.
     append(&history, [shell(11)]);
     drop(history);
-    let history = History::open(directory.path(), FOREVER).unwrap();
-    append(&history, ten().into_iter().chain([shell(11), shell(20)]));
+    let history = History::open(directory.path(), KEEP_ALL).unwrap();
+    append(
+        &history,
+        ten_alerts().into_iter().chain([shell(11), shell(20)]),
+    );
     history.flush();
     let stats = history.stats();
     assert_eq!(
@@ -1048,13 +1036,13 @@ fn appended_alerts_are_written_once_and_skipped_ones_are_a_gap() {
             stats.totals.missing
         ),
         (12, 8, 8),
-        "12 to 19"
+        "alerts 12-19 should be missing"
     );
 
-    // Searches report the gap, but only if they reach it. Alert `n` arrived at millisecond `n`, and
-    // a page begins with the newest alert.
+    // A search reports the gap only if the searched range includes it.
     let missing = |query| history.backend().query(&query).unwrap().missing;
-    let expected = "the history of this node lacks 8 alerts received between 1970-01-01T00:00:00.011Z and 1970-01-01T00:00:00.020Z";
+    let expected = "this member's history is missing 8 alerts received between \
+                    1970-01-01T00:00:00.011Z and 1970-01-01T00:00:00.020Z";
     assert_eq!(missing(search("rule exists")).as_deref(), Some(expected));
     assert_eq!(
         missing(Query {
@@ -1069,7 +1057,7 @@ fn appended_alerts_are_written_once_and_skipped_ones_are_a_gap() {
             ..search("rule exists")
         }),
         None,
-        "the next page says it"
+        "the gap should not be reported until the next page"
     );
 
     // A histogram reports the gap too.
@@ -1087,9 +1075,9 @@ fn appended_alerts_are_written_once_and_skipped_ones_are_a_gap() {
 }
 
 #[test]
-fn snapshot_without_later_alerts_is_a_gap_at_once() {
+fn snapshot_gap_is_reported_immediately() {
     let directory = tempfile::tempdir().unwrap();
-    let (history, mut writer) = History::open_idle(directory.path(), FOREVER).unwrap();
+    let (history, mut writer) = History::open_idle(directory.path(), KEEP_ALL).unwrap();
     history.skip_to(shell(300).cursor);
     for _ in 0..2 {
         let missing = history
@@ -1100,14 +1088,15 @@ fn snapshot_without_later_alerts_is_a_gap_at_once() {
             .unwrap();
         assert_eq!(
             missing,
-            "the history of this node lacks up to 300 alerts received until 1970-01-01T00:00:00.300Z"
+            "this member's history is missing up to 300 alerts received through \
+             1970-01-01T00:00:00.300Z"
         );
         writer.catch_up(false);
     }
 }
 
 /// Limits the size of the files that this process can write. Writes beyond the limit fail.
-fn limit_files(bytes: &str) {
+fn set_file_size_limit(bytes: &str) {
     let limit = [
         "--pid".to_owned(),
         std::process::id().to_string(),
@@ -1126,9 +1115,8 @@ fn limit_files(bytes: &str) {
 fn history_is_complete_after_a_full_disk() {
     const IN_CHILD: &str = "TIERCEL_TEST_FULL_DISK";
     if env::var_os(IN_CHILD).is_none() {
-        // A limit on the size of files simulates the full disk. The test runs again in a child
-        // process, because the limit applies to a whole process, and its signal XFSZ ends the
-        // process unless it is ignored from the start.
+        // Simulate a full disk with a file size limit. Rerun the test in a child process, because
+        // the limit is process-wide and SIGXFSZ is fatal unless it's ignored from the start.
         let script =
             r#"trap "" XFSZ; exec "$0" --exact tests::history_is_complete_after_a_full_disk"#;
         let mut child = Command::new("sh");
@@ -1141,22 +1129,24 @@ fn history_is_complete_after_a_full_disk() {
         return;
     }
 
-    // Three times, writes fail while ten alerts arrive, because files are limited to 100 bytes.
-    // After two failed attempts the limit is lifted, and the writer must recover.
+    // In each round, ten alerts arrive while writes are failing. The limit is lifted after two
+    // failures, and the writer must recover.
     let directory = tempfile::tempdir().unwrap();
-    let history = History::open(directory.path(), FOREVER).unwrap();
+    let history = History::open(directory.path(), KEEP_ALL).unwrap();
     for round in 0..3 {
-        limit_files("100");
+        set_file_size_limit("100");
         let errors_before = history.stats().write_errors;
         append(&history, (1..=10).map(|n| shell(round * 10 + n)));
 
-        // `flush` returns false if alerts are not on disk, so that Raft keeps them in its log.
-        assert!(!history.flush(), "the log must keep the alerts");
-        let began_at = Instant::now();
-        let wait_until = |is_over: &dyn Fn(crate::HistoryStats) -> bool| {
-            while !is_over(history.stats()) {
+        assert!(
+            !history.flush(),
+            "flush should fail so that the Raft log retains the alerts"
+        );
+        let started_at = Instant::now();
+        let wait_until = |predicate: &dyn Fn(crate::HistoryStats) -> bool| {
+            while !predicate(history.stats()) {
                 assert!(
-                    began_at.elapsed() < Duration::from_secs(30),
+                    started_at.elapsed() < Duration::from_secs(30),
                     "{:?}",
                     history.stats()
                 );
@@ -1164,17 +1154,17 @@ fn history_is_complete_after_a_full_disk() {
             }
         };
         wait_until(&|stats| stats.write_errors >= errors_before + 2);
-        limit_files("unlimited");
+        set_file_size_limit("unlimited");
         wait_until(&|stats| stats.write_error.is_none());
     }
 
-    // All 30 alerts have reached the disk.
+    // All 30 alerts made it to disk.
     drop(history);
-    let history = History::open(directory.path(), FOREVER).unwrap();
+    let history = History::open(directory.path(), KEEP_ALL).unwrap();
     let page = history.backend().query(&search("rule exists")).unwrap();
     assert_eq!((page.alerts.len(), page.missing), (30, None));
 
-    // The history also opens if a segment is damaged and the disk is too full to rewrite it.
+    // The history still opens if a segment is corrupt and the disk is too full to rewrite it.
     drop(history);
     let path = segment_files(directory.path()).remove(0);
     fs::write(
@@ -1182,8 +1172,8 @@ fn history_is_complete_after_a_full_disk() {
         [fs::read(&path).unwrap(), b"damage".to_vec()].concat(),
     )
     .unwrap();
-    limit_files("100");
-    let history = History::open(directory.path(), FOREVER).unwrap();
+    set_file_size_limit("100");
+    let history = History::open(directory.path(), KEEP_ALL).unwrap();
     assert_eq!(
         history
             .backend()
@@ -1193,11 +1183,11 @@ fn history_is_complete_after_a_full_disk() {
             .len(),
         30
     );
-    limit_files("unlimited");
+    set_file_size_limit("unlimited");
 }
 
 #[test]
-fn full_queue_makes_the_state_machine_wait_and_drops_only_if_the_writer_has_stalled() {
+fn full_queue_drops_alerts_only_when_writer_stalls() {
     let progress_at = Arc::new(parking_lot::Mutex::new(Instant::now()));
     let queue = Queue::new(ArchiveCursor::default(), Arc::clone(&progress_at));
     let large = |n| Row {
@@ -1207,8 +1197,8 @@ fn full_queue_makes_the_state_machine_wait_and_drops_only_if_the_writer_has_stal
     queue.push([large(1)].into_iter());
     assert!(queue.exceeds(QUEUED_BYTES_MAX));
     queue.push([shell(2)].into_iter());
-    assert_eq!((queue.status().0, queue.out_of_reach()), (2, None));
-    *progress_at.lock() -= 2 * STALL_MAX;
+    assert_eq!((queue.status().0, queue.unavailable_through()), (2, None));
+    *progress_at.lock() -= 2 * STALL_TIMEOUT;
     assert!(!queue.exceeds(QUEUED_BYTES_MAX) && !queue.flush() && queue.is_overflowing());
     queue.push([shell(3)].into_iter());
     let work = queue.take(Duration::from_secs(3_600), Duration::from_secs(3_600));
@@ -1216,9 +1206,9 @@ fn full_queue_makes_the_state_machine_wait_and_drops_only_if_the_writer_has_stal
         (work.rows.len(), work.latest, work.must_flush),
         (2, shell(3).cursor, true)
     );
-    assert_eq!(queue.out_of_reach(), Some(shell(3).cursor));
+    assert_eq!(queue.unavailable_through(), Some(shell(3).cursor));
     queue.finish(&work);
-    assert_eq!(queue.out_of_reach(), None);
+    assert_eq!(queue.unavailable_through(), None);
 }
 
 #[test]
@@ -1237,9 +1227,9 @@ fn search_finds_an_alert_that_was_just_queued() {
 }
 
 #[test]
-fn half_full_queue_is_congested_and_ends_the_pause_of_the_writer() {
+fn congestion_interrupts_batch_delay() {
     let directory = tempfile::tempdir().unwrap();
-    let (history, _writer) = History::open_idle(directory.path(), FOREVER).unwrap();
+    let (history, _writer) = History::open_idle(directory.path(), KEEP_ALL).unwrap();
     let (queue, hour) = (&history.store.queue, Duration::from_secs(3_600));
     let push = |n| {
         queue.push(
@@ -1251,33 +1241,32 @@ fn half_full_queue_is_congested_and_ends_the_pause_of_the_writer() {
         )
     };
 
-    // The test takes alerts from the queue in place of the writer. `take` first pauses to collect
-    // more alerts, and its second argument is the timeout for an empty queue. Each alert fills a
-    // third of the queue, so with one alert `take` waits for its whole pause.
+    // The test acts as the writer. One alert fills only a third of the queue, so `take` waits out
+    // the full batch delay.
     push(1);
     assert!(!history.is_congested());
-    let (began_at, pause) = (Instant::now(), Duration::from_millis(50));
-    assert!(queue.take(pause, hour).rows.len() == 1 && began_at.elapsed() >= pause);
+    let (started_at, delay) = (Instant::now(), Duration::from_millis(50));
+    assert!(queue.take(delay, hour).rows.len() == 1 && started_at.elapsed() >= delay);
 
-    // With two alerts the queue is congested, and `take` returns although its pause is an hour.
+    // Two alerts congest the queue, so `take` skips its one-hour delay.
     [2, 3].into_iter().for_each(push);
     assert!(history.is_congested() && !history.is_full());
     assert_eq!(queue.take(hour, hour).rows.len(), 2);
     assert!(!history.is_congested());
 
-    // `flush` waits until the writer calls `finish`, so it also makes `take` return at once.
+    // A pending flush also makes `take` return immediately.
     std::thread::scope(|scope| {
         let flushed = scope.spawn(|| history.flush());
         queue.finish(&queue.take(hour, hour));
         assert!(
             flushed.join().unwrap(),
-            "a caller that waits also ends the pause"
+            "a flush should interrupt the batch delay"
         );
     });
 }
 
 #[test]
-fn series_expire_while_alerts_keep_coming() {
+fn idle_series_expire_while_writer_is_busy() {
     let directory = tempfile::tempdir().unwrap();
     let (history, mut writer) = History::open_idle(directory.path(), Retention::default()).unwrap();
     let now = UnixMillis::from(std::time::SystemTime::now()).0;
@@ -1285,7 +1274,7 @@ fn series_expire_while_alerts_keep_coming() {
     let rows = [(1, now - 8 * 24 * HOUR_MS, "old"), (2, now, "new")];
     append(
         &history,
-        rows.map(|(n, at, host)| record(n, 0, at, "Shell", Priority::Notice, host)),
+        rows.map(|(n, at, host)| new_row(n, 0, at, "Shell", Priority::Notice, host)),
     );
     writer.catch_up(false);
     assert_eq!(
@@ -1300,15 +1289,22 @@ fn series_expire_while_alerts_keep_coming() {
 }
 
 #[test]
-fn history_continues_with_a_new_log_even_if_the_old_clock_was_ahead() {
+fn accepts_new_log_even_if_old_clock_was_ahead() {
     let directory = tempfile::tempdir().unwrap();
     let now = UnixMillis::from(std::time::SystemTime::now()).0;
-    let appended = |log_index: u64, at: u64| {
-        History::prepare_for_new_log(directory.path(), FOREVER, UnixMillis(now)).unwrap();
-        let history = History::open(directory.path(), FOREVER).unwrap();
+    let append_with_new_log = |log_index: u64, at: u64| {
+        History::prepare_for_new_log(directory.path(), KEEP_ALL, UnixMillis(now)).unwrap();
+        let history = History::open(directory.path(), KEEP_ALL).unwrap();
         append(
             &history,
-            [record(log_index, 0, at, "Shell", Priority::Notice, "web-1")],
+            [new_row(
+                log_index,
+                0,
+                at,
+                "Shell",
+                Priority::Notice,
+                "web-1",
+            )],
         );
         history.close();
         history
@@ -1321,7 +1317,7 @@ fn history_continues_with_a_new_log_even_if_the_old_clock_was_ahead() {
             .0
     };
     for at in [now - 2, now - 1, now + HOUR_MS, now] {
-        assert_eq!(appended(1, at), at);
+        assert_eq!(append_with_new_log(1, at), at);
     }
 }
 
@@ -1329,22 +1325,22 @@ const HOUR_MS: u64 = 3_600_000;
 
 #[test]
 fn alerts_are_counted_over_time() {
-    let notice = |n, at| record(n, 0, at, "Shell", Priority::Notice, "web-1");
+    let notice = |n, at| new_row(n, 0, at, "Shell", Priority::Notice, "web-1");
 
-    // Days are counted from 1970. Four days in a row have 2, 6, 4 and 3 notices at 10:30.
+    // Four consecutive days (counted from the Unix epoch) have 2, 6, 4 and 3 notices at 10:30.
     let first_day: u64 = 100;
     let today = first_day + 3;
     let hours = [2, 6, 4, 3]
         .into_iter()
         .zip(first_day..)
         .flat_map(|(count, day)| vec![(day * 24 + 10) * HOUR_MS; count]);
-    let mut records: Vec<_> = (1..)
+    let mut rows: Vec<_> = (1..)
         .zip(hours)
         .map(|(n, at)| notice(n, at + 30 * 60_000))
         .collect();
 
     // The 16th alert is a warning in the last millisecond before 11:00 today.
-    records.push(record(
+    rows.push(new_row(
         16,
         0,
         (today * 24 + 11) * HOUR_MS - 1,
@@ -1352,17 +1348,17 @@ fn alerts_are_counted_over_time() {
         Priority::Warning,
         "web-1",
     ));
-    let (_directory, store) = store_with(&records, 3);
+    let (_directory, store) = store_with(&rows, 3);
 
-    // The checks run twice, because the newest alert is in memory until the `flush` at the end.
+    // Run the checks both before and after flushing the newest alert.
     let steps_max = 5;
     let range = |since| Query {
         since: Some(UnixMillis(since)),
         ..search("rule exists")
     };
     for _ in ["in memory", "in a segment"] {
-        // Today's hour from 10:00 is divided into four steps of 15 minutes. The three notices fall
-        // into the third step, and the warning into the last. Day 103 is 14 April.
+        // The hour from 10:00 is split into four 15-minute buckets, with the three notices in the
+        // third and the warning in the last. Day 103 is April 14.
         let since = (today * 24 + 10) * HOUR_MS;
         let until = UnixMillis(since + HOUR_MS);
         let with_baseline = true;
@@ -1379,11 +1375,11 @@ fn alerts_are_counted_over_time() {
                 .into()
         );
 
-        // The baseline is the median of the earlier days (2, 6 and 4). That is 4 alerts in this
-        // hour, which is 1 in each step.
+        // The baseline is the median of the previous days (2, 6 and 4): 4 alerts for the hour, or 1
+        // per bucket.
         assert_eq!(histogram.baseline, Some(vec![1.0; 4]));
 
-        // Without `since`, the histogram begins at the oldest alert, and each step is a day.
+        // Without `since`, the histogram starts at the oldest alert and uses one-day buckets.
         let with_baseline = false;
         let all = store
             .histogram(&search("rule = Shell"), until, steps_max, with_baseline)
@@ -1399,10 +1395,9 @@ fn alerts_are_counted_over_time() {
 
 #[test]
 fn alerts_are_counted_by_value() {
-    // There are five notices on web-1, five warnings on db-1, and one critical alert on web-1. All
-    // eleven have the tag `T1003`, and alert `n` has the PID 40000 + n.
-    let (_directory, store) = store_with(&ten(), 4);
-    store.append(&[record(
+    // Five notices on web-1, five warnings on db-1, and one critical alert on web-1.
+    let (_directory, store) = store_with(&ten_alerts(), 4);
+    store.append(&[new_row(
         11,
         0,
         11,
@@ -1411,38 +1406,39 @@ fn alerts_are_counted_by_value() {
         "web-1",
     )]);
 
-    // Returns the number of matching alerts and, for each field, the number of distinct values and
-    // the top values. A value is shown as "VALUE ALERTS MOST_SEVERE_PRIORITY {counts for `by`}".
+    // Returns the match count, plus each field's distinct count and top values.
     let facets = |condition, fields: &[&str], by: Option<&str>, prefix: &str| {
         let fields = fields.iter().map(|field| (*field).to_owned()).collect();
-        let wanted = FacetQuery {
+        let facet_query = FacetQuery {
             fields,
             by: by.map(str::to_owned),
             prefix: prefix.to_owned(),
             top: 3,
         };
-        let facets = store.facets(&search(condition), &wanted).unwrap();
+        let facets = store.facets(&search(condition), &facet_query).unwrap();
         assert!(facets.complete && facets.reason.is_none());
-        let shown = |value: tiercel_rest::FacetValue| {
+        let format_value = |value: tiercel_rest::FacetValue| {
             format!(
                 "{} {} {} {:?}",
                 value.value, value.alerts, value.priority, value.by
             )
         };
-        let values = facets
-            .facets
-            .into_iter()
-            .map(|it| (it.distinct, it.values.into_iter().map(shown).collect()));
+        let values = facets.facets.into_iter().map(|facet| {
+            (
+                facet.distinct,
+                facet.values.into_iter().map(format_value).collect(),
+            )
+        });
         (facets.alerts, values.collect::<Vec<(u64, Vec<String>)>>())
     };
-    let texts = |values: &[&str]| {
+    let strings = |values: &[&str]| {
         values
             .iter()
             .map(|value| (*value).to_owned())
             .collect::<Vec<_>>()
     };
 
-    // Hosts and tags are counted, and each count is split by priority.
+    // Count by host and by tag, broken down by priority.
     assert_eq!(
         facets("rule exists", &["hostname", "tags"], Some("priority"), ""),
         (
@@ -1450,38 +1446,40 @@ fn alerts_are_counted_by_value() {
             vec![
                 (
                     2,
-                    texts(&[
+                    strings(&[
                         "web-1 6 Critical {\"Critical\": 1, \"Notice\": 5}",
                         "db-1 5 Warning {\"Warning\": 5}"
                     ])
                 ),
                 (
                     1,
-                    texts(&["T1003 11 Critical {\"Critical\": 1, \"Notice\": 5, \"Warning\": 5}"])
+                    strings(&[
+                        "T1003 11 Critical {\"Critical\": 1, \"Notice\": 5, \"Warning\": 5}"
+                    ])
                 ),
             ]
         )
     );
 
-    // A prefix selects values, and ignores case. Three of the five alerts of db-1 are duplicates.
+    // Prefix matching is case-insensitive. Three of db-1's five alerts are duplicates.
     assert_eq!(
         facets("hostname = db-1", &["outcome"], None, "DUP"),
-        (5, vec![(1, texts(&["duplicate 3 Warning {}"]))])
+        (5, vec![(1, strings(&["duplicate 3 Warning {}"]))])
     );
 
-    // All 11 PIDs begin with 4 and count as distinct, although only the top three are listed.
+    // The distinct count includes all 11 PIDs, even though only the top three are listed.
     let (_, by_field) = facets("rule exists", &["proc.pid"], None, "4");
     let (distinct_pids, _) = by_field[0];
     assert_eq!(distinct_pids, 11);
 
-    // All alerts of db-1 have the same fingerprint.
+    // All alerts from db-1 have the same fingerprint.
     let (findings, is_complete) = store
         .findings(&search("hostname = db-1"), UnixMillis(0))
         .unwrap();
     assert!(is_complete);
     assert_eq!(Vec::from_iter(findings.into_keys()), [Fingerprint(1)]);
 
-    // A field that no alert has gives an empty facet.
+    // An absent field produces an empty facet.
     assert_eq!(
         facets("rule exists", &["proc.tty"], None, ""),
         (11, vec![(0, vec![])])

@@ -1,4 +1,4 @@
-//! Several histories that fill each other's gaps.
+//! Tests for backfill and consistency checks between members.
 
 use std::collections::BTreeMap;
 
@@ -7,28 +7,28 @@ use bytes::Bytes;
 use super::*;
 use crate::{Check, Members, Repair, Replica};
 
-/// Other members; those without a store do not respond.
+/// Mock cluster members. A member without a store is unreachable.
 #[derive(Clone, Default)]
-struct Others {
+struct MockMembers {
     stores: BTreeMap<u64, Option<Arc<Store>>>,
-    /// Whether one bit of each response is flipped, as by a faulty network.
-    flips_a_bit: bool,
+    /// Flips one bit in every response to simulate a faulty network.
+    corrupts_responses: bool,
 }
 
-impl Members for Others {
+impl Members for MockMembers {
     type Error = Box<dyn std::error::Error + Send + Sync>;
 
     fn others(&self) -> Vec<u64> {
         self.stores.keys().copied().collect()
     }
 
-    async fn ask(&self, node: u64, request: Bytes) -> Result<Bytes, Self::Error> {
+    async fn request(&self, member: u64, request: Bytes) -> Result<Bytes, Self::Error> {
         let mut response = crate::replica::respond(
-            &[self.stores[&node].as_ref().ok_or("it is down")?],
+            &[self.stores[&member].as_ref().ok_or("connection refused")?],
             &request,
         )?
         .to_vec();
-        *response.last_mut().unwrap() ^= u8::from(self.flips_a_bit);
+        *response.last_mut().unwrap() ^= u8::from(self.corrupts_responses);
         Ok(response.into())
     }
 
@@ -58,21 +58,21 @@ fn member(numbers: impl IntoIterator<Item = u64>, per_block: usize) -> Member {
     (directory, Arc::new(store))
 }
 
-/// Removes alerts as the retention does.
+/// Simulates eviction by retention.
 fn evict((_, store): &Member, is_evicted: impl Fn(u64) -> bool) {
     flush(store);
-    let kept = store
-        .segments
-        .rewrite(&store.segments.blocks(), crate::record::Span::ALL, |it| {
-            !is_evicted(it.cursor.number)
-        });
+    let kept = store.segments.rewrite(
+        &store.segments.blocks(),
+        crate::record::Span::ALL,
+        |alert| !is_evicted(alert.cursor.number),
+    );
     store
         .segments
         .replace(&store.segments.list(), &kept.unwrap())
         .unwrap();
 }
 
-fn replica((_, store): &Member, others: &[Option<&Member>]) -> Replica<Others> {
+fn replica((_, store): &Member, others: &[Option<&Member>]) -> Replica<MockMembers> {
     let stores = (1..)
         .zip(
             others
@@ -82,9 +82,9 @@ fn replica((_, store): &Member, others: &[Option<&Member>]) -> Replica<Others> {
         .collect();
     Replica {
         store: Arc::clone(store),
-        members: Others {
+        members: MockMembers {
             stores,
-            flips_a_bit: false,
+            corrupts_responses: false,
         },
     }
 }
@@ -96,15 +96,15 @@ fn run<T>(work: impl Future<Output = T>) -> T {
         .block_on(work)
 }
 
-fn repair(replica: &Replica<Others>) -> Repair {
+fn repair(replica: &Replica<MockMembers>) -> Repair {
     let mut results = (0..100).map(|_| run(replica.repair()).unwrap());
     results
         .find(|result| !matches!(result, Repair::Copied { .. }))
-        .expect("each copy makes progress")
+        .expect("every copy should make progress")
 }
 
-/// Returns the numbers of the alerts that an archive gets, and why it stops early.
-fn archive(replica: &Replica<Others>, alerts_max: usize) -> (Vec<u64>, Option<String>) {
+/// Returns the alert numbers that an archive would receive, and the error that stopped it, if any.
+fn archive(replica: &Replica<MockMembers>, alerts_max: usize) -> (Vec<u64>, Option<String>) {
     let (mut after, mut numbers) = (ArchiveCursor::default(), Vec::new());
     loop {
         let page = match run(replica.read_after(after, alerts_max)) {
@@ -120,22 +120,22 @@ fn archive(replica: &Replica<Others>, alerts_max: usize) -> (Vec<u64>, Option<St
     }
 }
 
-fn check(replica: &Replica<Others>) -> Check {
+fn check(replica: &Replica<MockMembers>) -> Check {
     let mut check = Check::default();
     while run(replica.check_next(&mut check)).unwrap() {}
     check
 }
 
-fn difference(replica: &Replica<Others>) -> Option<String> {
+fn difference(replica: &Replica<MockMembers>) -> Option<String> {
     check(replica).difference
 }
 
 #[test]
-fn gaps_are_filled_from_members_that_have_gaps_themselves() {
-    let whole = all_alerts(&member(1..=3_000, 3_000).1);
-    let mut random = StdRng::seed_from_u64(1);
+fn backfills_from_incomplete_members() {
+    let expected = all_alerts(&member(1..=3_000, 3_000).1);
+    let mut rng = StdRng::seed_from_u64(1);
     for _ in 0..10 {
-        let owners: Vec<u8> = (0..=30).map(|_| random.random_range(1..8)).collect();
+        let owners: Vec<u8> = (0..=30).map(|_| rng.random_range(1..8)).collect();
         let has = |bit: u8, number: u64| owners[usize::try_from(number / 100).unwrap()] & bit != 0;
         let members = [(1, 170), (2, 1_100), (4, 3_000)]
             .map(|(bit, rows)| member((1..=3_000).filter(|n| has(bit, *n)), rows));
@@ -147,31 +147,28 @@ fn gaps_are_filled_from_members_that_have_gaps_themselves() {
         );
         assert_eq!(repair(&replica), Repair::Complete, "{owners:?}");
         assert_eq!(
-            (all_alerts(&replica.store) == whole, difference(&replica)),
+            (all_alerts(&replica.store) == expected, difference(&replica)),
             (true, None),
             "{owners:?}"
         );
     }
 }
 
-/// `replica` connects this node to other members, which are numbered from 1. `archive` returns the
-/// numbers of the alerts that an archive gets from this node, and why it has to stop early.
 #[test]
-fn gap_is_given_up_only_when_all_members_have_responded() {
-    // This node and another member both lack alerts 11 to 20. Alert `n` arrived at millisecond `n`,
-    // so the gap lies between the milliseconds 10 and 21.
+fn gap_is_lost_only_after_all_members_respond() {
+    // Both members are missing alerts 11-20, so the gap runs from 10ms to 21ms.
     let per_block = 500;
-    let [own, other] = [(); 2].map(|()| member((1..=10).chain(21..=3_000), per_block));
+    let [local, other] = [(); 2].map(|()| member((1..=10).chain(21..=3_000), per_block));
     let page_size = 1_000;
     let missing =
         "10 alerts received between 1970-01-01T00:00:00.010Z and 1970-01-01T00:00:00.021Z"
             .to_owned();
 
-    // Node 2 is down and may have the alerts. So the archive stops at the gap, and the repair
+    // Member 2 is down but might have the alerts, so archiving stops at the gap and the backfill
     // waits.
     let down = None;
-    let waiting = replica(&own, &[Some(&other), down]);
-    let reason = "failed to ask node 2: it is down".to_owned();
+    let waiting = replica(&local, &[Some(&other), down]);
+    let reason = "request to member 2 failed: connection refused".to_owned();
     assert_eq!(
         archive(&waiting, page_size),
         (
@@ -188,39 +185,39 @@ fn gap_is_given_up_only_when_all_members_have_responded() {
     );
 
     // The archive also waits for a member that has applied only five alerts so far.
-    let (directory, behind) = store_with(&ten()[..5], 5);
+    let (directory, behind) = store_with(&ten_alerts()[..5], 5);
     let behind = (directory, Arc::new(behind));
-    let (_, stop_reason) = archive(&replica(&own, &[Some(&behind)]), page_size);
+    let (_, stop_reason) = archive(&replica(&local, &[Some(&behind)]), page_size);
     assert!(
         stop_reason
             .unwrap()
-            .ends_with("node 1 has not applied these alerts yet")
+            .ends_with("member 1 has not applied these alerts yet")
     );
 
-    // If all members respond and none has the alerts, they count as lost and the archive skips
-    // them.
-    let lost = replica(&own, &[Some(&other)]);
+    // If every member responds and none has the alerts, they are considered lost and the archive
+    // skips them.
+    let lost = replica(&local, &[Some(&other)]);
     assert_eq!(
         archive(&lost, page_size),
         ((1..=10).chain(21..=3_000).collect(), None)
     );
     assert_eq!(repair(&lost), Repair::Lost { missing });
 
-    // A member that is down does not matter if another member has the alerts.
-    let whole = member(1..=3_000, per_block);
+    // An unreachable member doesn't matter if another member has the alerts.
+    let complete = member(1..=3_000, per_block);
     assert_eq!(
-        archive(&replica(&own, &[down, Some(&whole)]), page_size),
+        archive(&replica(&local, &[down, Some(&complete)]), page_size),
         ((1..=3_000).collect(), None)
     );
 }
 
 #[test]
-fn archive_gets_alerts_that_only_the_leader_has_evicted() {
-    let [own, second, third] = [300, 1_100, 3_000].map(|per_block| member(1..=3_000, per_block));
-    evict(&own, |n| n < 1_000 || n % 2 == 0);
+fn archive_fetches_evicted_alerts_from_other_members() {
+    let [local, second, third] = [300, 1_100, 3_000].map(|per_block| member(1..=3_000, per_block));
+    evict(&local, |n| n < 1_000 || n % 2 == 0);
     evict(&second, |n| n < 500 || n % 3 == 0);
     evict(&third, |n| n < 2_000);
-    let replica = replica(&own, &[Some(&second), Some(&third), None]);
+    let replica = replica(&local, &[Some(&second), Some(&third), None]);
     let expected = (500..=3_000)
         .filter(|n| n % 3 != 0 || (*n >= 1_000 && n % 2 != 0) || *n >= 2_000)
         .collect();
@@ -228,62 +225,65 @@ fn archive_gets_alerts_that_only_the_leader_has_evicted() {
     assert_eq!(
         (repair(&replica), difference(&replica)),
         (Repair::Complete, None),
-        "the retention explains it"
+        "evictions should not count as inconsistencies"
     );
 }
 
 #[test]
-fn new_member_prefers_the_member_that_has_evicted_nothing() {
-    let [new, evicted, whole] = [0, 3_000, 3_000].map(|last| member(1..=last, 1_100));
+fn backfill_prefers_member_without_evictions() {
+    let [new, evicted, complete] = [0, 3_000, 3_000].map(|last| member(1..=last, 1_100));
     evict(&evicted, |n| n % 2 == 0);
     assert_eq!(
-        repair(&replica(&new, &[Some(&evicted), Some(&whole)])),
+        repair(&replica(&new, &[Some(&evicted), Some(&complete)])),
         Repair::Complete
     );
     assert_eq!(all_alerts(&new.1).len(), 3_000);
 }
 
 #[test]
-fn damaged_response_is_not_stored() {
-    let [new, whole] = [0, 3_000].map(|last| member(1..=last, 3_000));
-    let mut replica = replica(&new, &[Some(&whole)]);
-    replica.members.flips_a_bit = true;
+fn rejects_corrupt_response() {
+    let [new, complete] = [0, 3_000].map(|last| member(1..=last, 3_000));
+    let mut replica = replica(&new, &[Some(&complete)]);
+    replica.members.corrupts_responses = true;
     let Repair::Waiting { reason, .. } = repair(&replica) else {
-        panic!("it was accepted")
+        panic!("corrupt response was accepted")
     };
-    assert_eq!(reason, "node 1 sent a damaged block: wrong checksum");
+    assert_eq!(
+        reason,
+        "member 1 returned a corrupt block: checksum mismatch"
+    );
 }
 
 #[test]
-fn check_finds_damage_that_no_search_has_read_and_the_block_is_copied_again() {
-    let [own, other] = [1_100, 700].map(|per_block| member(1..=3_000, per_block));
-    let path = &segment_files(own.0.path())[1];
+fn latent_corruption_is_detected_and_repaired() {
+    let [local, other] = [1_100, 700].map(|per_block| member(1..=3_000, per_block));
+    let path = &segment_files(local.0.path())[1];
     let mut bytes = fs::read(path).unwrap();
     *bytes.last_mut().unwrap() ^= 1;
     fs::write(path, bytes).unwrap();
-    let replica = replica(&own, &[Some(&other)]);
-    assert_eq!((difference(&replica), own.1.gaps().len()), (None, 1));
+    let replica = replica(&local, &[Some(&other)]);
+    assert_eq!((difference(&replica), local.1.gaps().len()), (None, 1));
     assert_eq!(repair(&replica), Repair::Complete);
     assert_eq!(
-        (all_alerts(&own.1), path.exists()),
+        (all_alerts(&local.1), path.exists()),
         (all_alerts(&other.1), false)
     );
 }
 
 #[test]
-fn check_says_which_member_it_could_not_compare() {
-    let [own, other] = [1_100, 700].map(|per_block| member(1..=3_000, per_block));
-    let failures = |others: &[_]| check(&replica(&own, others)).failures;
+fn check_reports_unreachable_members() {
+    let [local, other] = [1_100, 700].map(|per_block| member(1..=3_000, per_block));
+    let failures = |others: &[_]| check(&replica(&local, others)).failures;
     assert_eq!(failures(&[Some(&other)]), [].into());
     assert_eq!(
         failures(&[None, Some(&other)]),
-        [(1, "failed to ask node 1: it is down".into())].into()
+        [(1, "request to member 1 failed: connection refused".into())].into()
     );
 }
 
 #[test]
-fn copying_keeps_the_size_limit_and_counts_what_it_evicts() {
-    let whole = member(1..=3_000, 500);
+fn backfill_respects_size_limit_and_counts_evictions() {
+    let complete = member(1..=3_000, 500);
     let (directory, mut new) = store_with(&[], 1);
     new.segments.retention.bytes_max = (256 << 10) + 20_000;
     new.skip_to(ArchiveCursor {
@@ -291,7 +291,7 @@ fn copying_keeps_the_size_limit_and_counts_what_it_evicts() {
         ..shell(3_000).cursor
     });
     let new = (directory, Arc::new(new));
-    assert_eq!(repair(&replica(&new, &[Some(&whole)])), Repair::Complete);
+    assert_eq!(repair(&replica(&new, &[Some(&complete)])), Repair::Complete);
     let stats = new.1.stats.lock().clone();
     assert!(
         stats.evicted_records > 0 && stats.totals.bytes <= 20_000,
@@ -301,33 +301,32 @@ fn copying_keeps_the_size_limit_and_counts_what_it_evicts() {
 }
 
 #[test]
-fn one_other_alert_is_a_difference() {
-    let own = member(1..=3_000, 1_100);
+fn check_detects_single_mismatched_alert() {
+    let local = member(1..=3_000, 1_100);
     let mut rows: Vec<_> = (1..=3_000).map(shell).collect();
     rows[1_500].alert_id = alert_id(0, 0);
     let (directory, other) = store_with(&rows, 700);
     let other = (directory, Arc::new(other));
-    let thinned = member(1..=3_000, 3_000);
-    evict(&thinned, |n| n > 1_501 || n % 2 == 0);
+    let sparse = member(1..=3_000, 3_000);
+    evict(&sparse, |n| n > 1_501 || n % 2 == 0);
     assert!(
-        difference(&replica(&thinned, &[Some(&other)])).is_some(),
-        "also if the retention has removed others"
+        difference(&replica(&sparse, &[Some(&other)])).is_some(),
+        "the mismatch should be detected even after evictions"
     );
-    let difference = difference(&replica(&own, &[Some(&other)])).unwrap();
+    let difference = difference(&replica(&local, &[Some(&other)])).unwrap();
     assert!(
-        difference.starts_with("it has 1100 alerts received between 1970-01-01T00:00:01.100Z and "),
+        difference.starts_with(
+            "this member has 1100 alerts received between 1970-01-01T00:00:01.100Z and "
+        ),
         "{difference}"
     );
 }
 
-/// `shell(n)` is alert `n` of the old cluster, and `later(n)` is alert `n` of the restored one.
-/// `skip_to` tells a store the position that the Raft state has reached. A member is a pair of its
-/// directory and its store, and `replica` connects the new member to the restored one.
 #[test]
-fn new_member_gets_the_alerts_of_both_clusters_after_a_restore() {
-    // The history has 1,000 alerts, but the cluster is restored from a backup that had 800. So the
-    // new cluster numbers its alerts from 801 again, at a later time.
-    let later = |number| Row {
+fn backfills_alerts_from_before_and_after_restore() {
+    // The history has 1,000 alerts, but the cluster is restored from a backup with only 800. It
+    // then reuses numbers starting at 801, with later timestamps.
+    let post_restore = |number| Row {
         cursor: ArchiveCursor {
             received_at: UnixMillis(5_000),
             ..shell(number).cursor
@@ -335,15 +334,15 @@ fn new_member_gets_the_alerts_of_both_clusters_after_a_restore() {
         ..shell(number)
     };
     let (directory, restored) = store_with(&(1..=1_000).map(shell).collect::<Vec<_>>(), 300);
-    restored.skip_to(later(800).cursor);
-    let missing_alerts = restored.append(&(801..=900).map(later).collect::<Vec<_>>());
+    restored.skip_to(post_restore(800).cursor);
+    let missing_alerts = restored.append(&(801..=900).map(post_restore).collect::<Vec<_>>());
     assert_eq!(missing_alerts, 0);
     let restored = (directory, Arc::new(restored));
 
-    // A new member has an empty history, and knows only the position of the last alert. It copies
-    // the 1,000 old alerts and the 100 new ones, after which the two histories do not differ.
+    // A new member starts with an empty history and only the last alert's position. After it copies
+    // the 1,000 old alerts and 100 new ones, the histories match.
     let (directory, new) = store_with(&[], 1);
-    new.skip_to(later(900).cursor);
+    new.skip_to(post_restore(900).cursor);
     let new = (directory, Arc::new(new));
     let replica = replica(&new, &[Some(&restored)]);
     assert_eq!(
