@@ -1,9 +1,9 @@
-about: Sends alerts to Alertmanager. An alert is resolved with its incident, or when its finding was not notified again for `resolve_timeout`.
+about: Sends alerts to Alertmanager. An alert resolves when its incident does, or after `resolve_timeout` without another notification for its finding.
 api: https://github.com/prometheus/alertmanager/blob/main/api/v2/openapi.yaml
 options:
-  resolve_timeout: {about: Time until the alert is resolved., default: 1h}
+  resolve_timeout: {about: How long an alert keeps firing after its last notification., default: 1h}
 path: /api/v2/alerts
-# The labels identify the alert: values that change with every event would make each one a new alert.
+# Labels identify the alert, so per-event values would turn every event into a new alert.
 labels:
   alertname: "{{ rule }}"
   rule: "{{ rule }}"

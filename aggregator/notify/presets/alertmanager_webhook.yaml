@@ -1,7 +1,7 @@
-about: Posts notifications as the `webhook_configs` of Alertmanager do, for programs that expect this body.
+about: Posts notifications in Alertmanager's `webhook_configs` format, for integrations that expect that payload.
 api: https://prometheus.io/docs/alerting/latest/configuration/#webhook_config
 options:
-  send_resolved: {about: Whether a request is sent when incidents are resolved., default: "true", values: ["true", "false"]}
+  send_resolved: {about: Whether to notify about resolved incidents., default: "true", values: ["true", "false"]}
 labels:
   alertname: "{{ rule }}"
   rule: "{{ rule }}"

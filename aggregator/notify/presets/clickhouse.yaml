@@ -1,9 +1,9 @@
-about: Stores alerts in a table of ClickHouse.
+about: Stores alerts in a ClickHouse table.
 api: https://clickhouse.com/docs/interfaces/http
 mode: archive
 options:
   table:
-    about: Table. docs/tasks/history.md contains the statement that creates it.
+    about: Table name. See docs/tasks/history.md for the CREATE TABLE statement.
     default: falco
 path: /
 query:
@@ -13,7 +13,7 @@ body: |
   {% for alert in alerts %}{"received_at": {{ alert.tiercel.received_at }}, "log_index": {{ alert.tiercel.log_index }},
    "log_offset": {{ alert.tiercel.log_offset }}, "time": {{ alert.time }}, "rule": {{ alert.rule }}, "priority": {{ alert.priority }},
    "source": {{ alert.source }}, "output": {{ alert.output }}, "tags": {{ alert.tags }}, "hostname": {{ alert.hostname }},
-   "fields": {{ alert.output_fields | texts }}, "outcome": {{ alert.tiercel.outcome }},
+   "fields": {{ alert.output_fields | string_lists }}, "outcome": {{ alert.tiercel.outcome }},
    "notified": {{ alert.tiercel.receivers | default([]) }}, "fingerprint": {{ alert.tiercel.fingerprint }},
    "sender": {{ alert.tiercel.sender.name }}, "alert_id": {{ alert.tiercel.alert_id }}, "alert": {{ alert | json_text }}}
   {% endfor %}

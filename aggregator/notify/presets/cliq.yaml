@@ -1,6 +1,6 @@
-about: Posts to a channel of Zoho Cliq. The URL contains the token of the webhook.
+about: Posts to a Zoho Cliq channel. The URL includes the webhook token.
 api: https://www.zoho.com/cliq/help/restapi/v2/
-people: true
+human_facing: true
 markup: markdown
 body: |
   {

@@ -1,4 +1,4 @@
-about: "Creates an event in Datadog. Other sites than US1: set `url`, for example to https://api.datadoghq.eu/api/v1/events."
+about: "Creates a Datadog event. For sites other than US1, set `url`, for example to https://api.datadoghq.eu/api/v1/events."
 api: https://docs.datadoghq.com/api/latest/events/#post-an-event
 options:
   api_key: {about: API key., secret: true}

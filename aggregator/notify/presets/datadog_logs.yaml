@@ -1,9 +1,9 @@
-about: "Stores alerts in Datadog Logs. Other sites than US1: set `url`, for example to https://http-intake.logs.datadoghq.eu/api/v2/logs."
+about: "Stores alerts in Datadog Logs. For sites other than US1, set `url`, for example to https://http-intake.logs.datadoghq.eu/api/v2/logs."
 api: https://docs.datadoghq.com/api/latest/logs/#send-logs
 mode: archive
 options:
   api_key: {about: API key., secret: true}
-  service: {about: Value of `service`., default: falco}
+  service: {about: Value of the `service` attribute., default: falco}
   tags: {about: "Additional tags, such as env:prod,team:security.", default: ""}
 url: https://http-intake.logs.datadoghq.com/api/v2/logs
 headers: {DD-API-KEY: "{{ options.api_key }}"}

@@ -1,10 +1,10 @@
-about: Posts to a channel of Discord.
+about: Posts to a Discord channel.
 api: https://discord.com/developers/docs/resources/webhook#execute-webhook
-people: true
+human_facing: true
 markup: markdown
 options:
-  username: {about: Name of the sender., default: Tiercel}
-# Discord accepts 25 fields and 6,000 characters in total.
+  username: {about: Sender name., default: Tiercel}
+# Discord limits embeds to 25 fields and 6,000 characters in total.
 body: |
   {
     "username": {{ options.username }},

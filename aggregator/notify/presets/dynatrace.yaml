@@ -1,8 +1,8 @@
-about: Stores alerts in Dynatrace, through its log ingestion API.
+about: Stores alerts in Dynatrace using the log ingestion API.
 api: https://docs.dynatrace.com/docs/discover-dynatrace/references/dynatrace-api/environment-api/log-monitoring-v2/post-ingest-logs
 mode: archive
 options:
-  api_token: {about: Token with the scope `logs.ingest`., secret: true}
+  api_token: {about: API token with the `logs.ingest` scope., secret: true}
 path: /api/v2/logs/ingest
 headers: {Authorization: "Api-Token {{ options.api_token }}"}
 body: |
@@ -16,8 +16,8 @@ body: |
       "severity": {{ alert.priority }},
       "log.source": {{ alert.source }},
       {% if alert.hostname %}"host.name": {{ alert.hostname }},{% endif %}
-      {% for ours, theirs in [["container.id", "container.id"], ["container.name", "container.name"], ["container.image.repository", "container.image.name"], ["k8s.ns.name", "k8s.namespace.name"], ["k8s.pod.name", "k8s.pod.name"], ["proc.name", "process.executable.name"]] %}
-      {% if alert.output_fields[ours] %}{{ theirs }}: {{ alert.output_fields[ours] | string }},{% endif %}
+      {% for field, attribute in [["container.id", "container.id"], ["container.name", "container.name"], ["container.image.repository", "container.image.name"], ["k8s.ns.name", "k8s.namespace.name"], ["k8s.pod.name", "k8s.pod.name"], ["proc.name", "process.executable.name"]] %}
+      {% if alert.output_fields[field] %}{{ attribute }}: {{ alert.output_fields[field] | string }},{% endif %}
       {% endfor %}
       "content": {{ alert | json_text }}
     }{% if not loop.last %},{% endif %}

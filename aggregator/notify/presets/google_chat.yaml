@@ -1,9 +1,9 @@
-about: Posts to a space of Google Chat.
+about: Posts to a Google Chat space.
 api: https://developers.google.com/workspace/chat/quickstart/webhooks
-people: true
-# The same finding continues its thread.
+human_facing: true
+# Messages about the same finding share a thread.
 query: {messageReplyOption: REPLY_MESSAGE_FALLBACK_TO_NEW_THREAD}
-# Google Chat accepts 32,000 bytes.
+# Google Chat limits messages to 32,000 bytes.
 body: |
   {
     "thread": {"threadKey": {{ key }}},

@@ -1,9 +1,9 @@
-about: "Stores alerts in Google Security Operations (Chronicle), through a webhook feed with the delimiter `\\n`. The feed has the URL and the secret."
+about: "Stores alerts in Google Security Operations (Chronicle). Create a webhook feed with `\\n` as the delimiter, and use its URL and secret."
 api: https://docs.cloud.google.com/chronicle/docs/ingestion/setup-siem-webhook
 mode: archive
 options:
-  api_key: {about: Key for the Chronicle API., secret: true}
-  secret: {about: Secret key of the feed., secret: true}
+  api_key: {about: Chronicle API key., secret: true}
+  secret: {about: Feed secret key., secret: true}
 headers: {X-goog-api-key: "{{ options.api_key }}", X-Webhook-Access-Key: "{{ options.secret }}"}
 body: |
   {% for alert in alerts %}{{ alert }}

@@ -1,8 +1,8 @@
 about: Sends a push notification through Gotify.
 api: https://gotify.net/docs/pushmsg
-people: true
+human_facing: true
 options:
-  token: {about: Token of the application., secret: true}
+  token: {about: Application token., secret: true}
 path: /message
 headers: {X-Gotify-Key: "{{ options.token }}"}
 body: |

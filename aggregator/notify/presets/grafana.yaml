@@ -1,4 +1,4 @@
-about: Adds an annotation to the dashboards of Grafana.
+about: Adds an annotation to Grafana dashboards.
 api: https://grafana.com/docs/grafana/latest/developers/http_api/annotations/
 path: /api/annotations
 body: |

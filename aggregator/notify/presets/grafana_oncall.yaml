@@ -1,6 +1,6 @@
-about: Creates an alert in Grafana OnCall, through an integration of type "Webhook".
+about: Creates a Grafana OnCall alert through a "Webhook" integration.
 api: https://grafana.com/docs/oncall/latest/configure/integrations/references/webhook/
-people: true
+human_facing: true
 markup: markdown
 body: |
   {

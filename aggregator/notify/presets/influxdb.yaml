@@ -1,10 +1,10 @@
-about: "Stores alerts as points in InfluxDB, in the measurement `events`. InfluxDB 1: set `url` with the path, such as http://influxdb:8086/write?db=falco."
+about: "Stores alerts in InfluxDB as points in the `events` measurement. For InfluxDB 1, include the path in `url`, as in http://influxdb:8086/write?db=falco."
 api: https://docs.influxdata.com/influxdb/v2/api/write-data/
 mode: archive
 options:
-  token: {about: "API token. Default: none, for InfluxDB 1 and `basic_auth`.", secret: true, default: ""}
-  organization: {about: Name or ID of the organization., default: ""}
-  bucket: {about: Bucket., default: falco}
+  token: {about: "API token. Omit it when using InfluxDB 1 with `basic_auth`.", secret: true, default: ""}
+  organization: {about: Organization name or ID., default: ""}
+  bucket: {about: Bucket name., default: falco}
 path: /api/v2/write
 query: {org: "{{ options.organization }}", bucket: "{{ options.bucket }}"}
 headers: {Authorization: "{% if options.token %}Token {{ options.token }}{% endif %}"}

@@ -1,8 +1,8 @@
-about: Sends alerts to a topic of Kafka through the Confluent REST Proxy.
+about: Sends alerts to a Kafka topic through the Confluent REST Proxy.
 api: https://docs.confluent.io/platform/current/kafka-rest/api.html#post--topics-(string-topic_name)
 mode: archive
 options:
-  topic: {about: Topic., default: falco}
+  topic: {about: Topic name., default: falco}
 content_type: application/vnd.kafka.json.v2+json
 path: /topics/{{ options.topic }}
 body: |

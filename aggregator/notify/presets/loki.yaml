@@ -2,8 +2,8 @@ about: Stores alerts in Grafana Loki.
 api: https://grafana.com/docs/loki/latest/reference/loki-http-api/#ingest-logs
 mode: archive
 options:
-  tenant: {about: Tenant of a Loki that has several., default: ""}
-  format: {about: "`text` stores the output of the rule, `json` the whole alert.", default: text, values: [text, json]}
+  tenant: {about: Tenant ID for multi-tenant Loki., default: ""}
+  format: {about: "Log line format: `text` for the rule's output, or `json` for the full alert.", default: text, values: [text, json]}
 path: /loki/api/v1/push
 headers: {X-Scope-OrgID: "{{ options.tenant }}"}
 labels:

@@ -1,10 +1,10 @@
-about: Posts to a channel of Mattermost through an incoming webhook.
+about: Posts to a Mattermost channel through an incoming webhook.
 api: https://developers.mattermost.com/integrate/webhooks/incoming/
-people: true
+human_facing: true
 markup: markdown
 options:
-  username: {about: Name of the sender., default: Tiercel}
-  channel: {about: "Channel. Default: that of the webhook.", default: ""}
+  username: {about: Sender name., default: Tiercel}
+  channel: {about: "Channel to post to. Defaults to the webhook's channel.", default: ""}
 body: |
   {
     "username": {{ options.username }},

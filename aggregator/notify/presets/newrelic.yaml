@@ -1,4 +1,4 @@
-about: "Stores alerts in New Relic. European accounts: set `url` to https://log-api.eu.newrelic.com/log/v1."
+about: "Stores alerts in New Relic. For EU accounts, set `url` to https://log-api.eu.newrelic.com/log/v1."
 api: https://docs.newrelic.com/docs/logs/log-api/introduction-log-api/
 mode: archive
 options:

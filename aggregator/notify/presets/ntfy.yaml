@@ -1,10 +1,10 @@
 about: Sends a push notification through ntfy.
 api: https://docs.ntfy.sh/publish/#publish-as-json
-people: true
+human_facing: true
 options:
-  topic: {about: Topic. On public servers everybody who knows it can read it.}
+  topic: {about: "Topic name. On a public server, anyone who knows the name can subscribe."}
 url: https://ntfy.sh/
-# Above 4,096 bytes, the message becomes an attachment.
+# ntfy turns messages over 4,096 bytes into attachments.
 body: |
   {
     "topic": {{ options.topic }},

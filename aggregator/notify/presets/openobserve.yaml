@@ -1,9 +1,9 @@
-about: Stores alerts in a stream of OpenObserve.
+about: Stores alerts in an OpenObserve stream.
 api: https://openobserve.ai/docs/api/ingestion/logs/json/
 mode: archive
 options:
-  organization: {about: Organization., default: default}
-  stream: {about: Stream., default: falco}
+  organization: {about: Organization name., default: default}
+  stream: {about: Stream name., default: falco}
 path: /api/{{ options.organization }}/{{ options.stream }}/_json
 body: |
   {{ alerts }}

@@ -1,8 +1,8 @@
-about: "Creates an alert in Opsgenie. Further notifications about the same incident raise its count. It is acknowledged and closed with the incident. European accounts: set `url` to https://api.eu.opsgenie.com/v2/alerts."
+about: "Creates an Opsgenie alert, which is acknowledged and closed along with the incident. Later notifications for the same incident increase the alert's count. For EU accounts, set `url` to https://api.eu.opsgenie.com/v2/alerts."
 api: https://docs.opsgenie.com/docs/alert-api
-people: true
+human_facing: true
 options:
-  api_key: {about: Key of an API integration., secret: true}
+  api_key: {about: API integration key., secret: true}
 url: https://api.opsgenie.com/v2/alerts
 headers: {Authorization: "GenieKey {{ options.api_key }}"}
 body: |

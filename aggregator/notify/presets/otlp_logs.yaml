@@ -1,4 +1,4 @@
-about: Sends alerts as log records to an OpenTelemetry collector, over HTTP.
+about: Sends alerts as log records to an OpenTelemetry collector over HTTP.
 api: https://opentelemetry.io/docs/specs/otlp/#otlphttp
 mode: archive
 path: /v1/logs

@@ -1,8 +1,8 @@
-about: Sends alerts as spans to an OpenTelemetry collector, over HTTP. All alerts of a finding are one trace.
+about: Sends alerts as spans to an OpenTelemetry collector over HTTP, with one trace per finding.
 api: https://opentelemetry.io/docs/specs/otlp/#otlphttp
 mode: archive
 path: /v1/traces
-# The ID of a span has 16 hexadecimal digits, which are derived from the ID of the alert.
+# The span ID must be 16 hex digits, so it's a truncated hash of the alert ID.
 body: |
   {"resourceSpans": [{
     "resource": {"attributes": [{"key": "service.name", "value": {"stringValue": "falco"}}]},

@@ -1,9 +1,9 @@
-about: "Triggers an incident in PagerDuty. The further findings of the same incident group belong to it unless they are more severe, and it is acknowledged and resolved with their incidents. European accounts: set `url` to https://events.eu.pagerduty.com/v2/enqueue."
+about: "Triggers a PagerDuty incident, which is acknowledged and resolved along with the Tiercel incidents. Later findings in the same incident group are added to it unless they are more severe. For EU accounts, set `url` to https://events.eu.pagerduty.com/v2/enqueue."
 api: https://developer.pagerduty.com/docs/send-alert-event
-people: true
+human_facing: true
 options:
-  routing_key: {about: Integration key of the service (Events API v2)., secret: true}
-  webhook_secret: {about: "Secret of a webhook subscription (V3) for the events `incident.acknowledged` and `incident.resolved`, with the URL `/api/v1/receivers/NAME/incidents` of an aggregator: what people do in PagerDuty then happens to the incidents in Tiercel too. PagerDuty must be able to reach it, for example through a proxy.", secret: true, default: ""}
+  routing_key: {about: The service's Events API v2 integration key., secret: true}
+  webhook_secret: {about: "Secret for a V3 webhook subscription that syncs PagerDuty actions back to Tiercel. Subscribe to `incident.acknowledged` and `incident.resolved`, and point the webhook at `/api/v1/receivers/NAME/incidents` on an aggregator. PagerDuty must be able to reach that URL, for example through a proxy.", secret: true, default: ""}
 url: https://events.pagerduty.com/v2/enqueue
 body: |
   {

@@ -1,8 +1,8 @@
-about: Stores alerts in an index of Quickwit, which must exist.
+about: Stores alerts in an existing Quickwit index.
 api: https://quickwit.io/docs/reference/rest-api#ingest-data-into-an-index
 mode: archive
 options:
-  index: {about: ID of the index., default: falco}
+  index: {about: Index ID., default: falco}
 content_type: application/x-ndjson
 path: /api/v1/{{ options.index }}/ingest
 body: |

@@ -1,9 +1,9 @@
-about: Posts to a channel of Rocket.Chat through an incoming integration.
+about: Posts to a Rocket.Chat channel through an incoming integration.
 api: https://docs.rocket.chat/docs/integrations
-people: true
+human_facing: true
 markup: markdown
 options:
-  username: {about: Name of the sender., default: Tiercel}
+  username: {about: Sender name., default: Tiercel}
 body: |
   {
     "username": {{ options.username }},

@@ -1,12 +1,12 @@
-about: "Posts to a channel of Slack. With the token of a bot (scope `chat:write`), an incident is one thread: the first message is updated, and further findings are replies. With `url_file`, messages are sent through an incoming webhook."
+about: "Posts to a Slack channel. With a bot token (`chat:write` scope), each incident gets a thread: the first message is kept up to date, and later findings are posted as replies. To use an incoming webhook instead, set `url_file`."
 api: https://api.slack.com/methods/chat.postMessage
-people: true
+human_facing: true
 markup: html
 options:
-  username: {about: "Name of the sender. Bots need the scope `chat:write.customize`. Default: the name of the app.", default: ""}
-  channel: {about: "Channel, such as #security. Default: that of the webhook.", default: ""}
+  username: {about: "Sender name. Bots need the `chat:write.customize` scope to set it. Defaults to the app name.", default: ""}
+  channel: {about: "Channel to post to, such as #security. Defaults to the webhook's channel.", default: ""}
 url: https://slack.com/api/chat.postMessage
-# Slack must not fetch the URLs in commands. `verbatim` keeps them from becoming links.
+# Slack must not fetch URLs that appear in command lines. `verbatim` disables automatic linking.
 body: |
   {
     {% if options.username %}"username": {{ options.username }},{% endif %}

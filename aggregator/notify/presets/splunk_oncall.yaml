@@ -1,6 +1,6 @@
-about: Creates an incident in Splunk On-Call (VictorOps), through its REST endpoint.
+about: Creates a Splunk On-Call (VictorOps) incident through the REST endpoint.
 api: https://help.victorops.com/knowledge-base/rest-endpoint-integration-guide/
-people: true
+human_facing: true
 body: |
   {
     "message_type": {{ {"acknowledged": "ACKNOWLEDGEMENT", "resolved": "RECOVERY"}[event] | default({"Warning": "WARNING", "Notice": "INFO", "Informational": "INFO", "Debug": "INFO"}[priority]) | default("CRITICAL") }},

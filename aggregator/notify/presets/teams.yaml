@@ -1,8 +1,8 @@
-about: Posts an Adaptive Card to a channel of Microsoft Teams. Create a workflow with the trigger "When a Teams webhook request is received".
+about: Posts an Adaptive Card to a Microsoft Teams channel. Requires a workflow with the "When a Teams webhook request is received" trigger.
 api: https://learn.microsoft.com/en-us/power-automate/teams/send-a-message-in-teams
-people: true
+human_facing: true
 markup: markdown
-# Teams rejects messages above 28 KiB.
+# Teams rejects messages larger than 28 KiB.
 body: |
   {
     "type": "message",

@@ -1,12 +1,12 @@
-about: Sends a message to a chat, group or channel of Telegram. The first message about an incident is updated with its status.
+about: Sends a message to a Telegram chat, group or channel. An incident's first message is updated when its status changes.
 api: https://core.telegram.org/bots/api#sendmessage
-people: true
+human_facing: true
 options:
-  token: {about: Token of the bot., secret: true}
-  chat_id: {about: "ID of the chat, such as -1001234567890, or @channel."}
-  thread_id: {about: Topic of a group., default: ""}
+  token: {about: Bot token., secret: true}
+  chat_id: {about: "Chat ID, such as -1001234567890 or @channel."}
+  thread_id: {about: ID of the group topic to post to., default: ""}
 url: https://api.telegram.org/bot{{ options.token }}/sendMessage
-# Telegram accepts 4,096 characters without markup.
+# Telegram limits messages to 4,096 characters, excluding markup.
 body: |
   {
     "chat_id": {{ options.chat_id }},

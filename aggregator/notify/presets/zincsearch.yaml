@@ -1,8 +1,8 @@
-about: Stores alerts in an index of ZincSearch.
+about: Stores alerts in a ZincSearch index.
 api: https://zincsearch-docs.zinc.dev/api/document/multi/
 mode: archive
 options:
-  index: {about: Index., default: falco}
+  index: {about: Index name., default: falco}
 path: /api/{{ options.index }}/_multi
 body: |
   {% for alert in alerts %}{{ alert }}

@@ -1,4 +1,4 @@
-//! Delivery attempt metrics, by receiver and by receiver kind.
+//! Delivery attempt metrics, by receiver and by receiver type.
 
 use std::time::Duration;
 
@@ -7,20 +7,20 @@ use metrics_util::storage;
 
 use crate::DeliveryError;
 
-/// Buckets of the latency histogram. Most services respond within a second; the largest time limit
-/// is one minute.
+/// Latency histogram buckets. Most services respond within a second, and the maximum timeout is one
+/// minute.
 pub const LATENCY_BUCKETS_SECONDS: [f64; 10] =
     [0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 1.0, 5.0, 10.0, 60.0];
 
-/// One receiver's attempts in this process.
+/// Delivery statistics for one receiver since startup.
 ///
-/// These stay out of the metrics recorder, which could not delete a removed receiver's series or
-/// return the counts to the REST API.
+/// These are kept outside the metrics recorder, which can't delete a removed receiver's series or
+/// expose counts to the REST API.
 #[derive(Debug, Clone)]
 pub struct AttemptStats {
     /// Successful attempts.
     pub delivered: u64,
-    /// Attempts that failed, but a retry may succeed.
+    /// Attempts that failed with a retryable error.
     pub retryable: u64,
     pub permanent: u64,
     pub latency_seconds: storage::Histogram,
@@ -39,17 +39,17 @@ impl Default for AttemptStats {
 }
 
 impl AttemptStats {
-    pub(crate) fn record(&mut self, error: Option<&DeliveryError>, took: Duration) {
+    pub(crate) fn record(&mut self, error: Option<&DeliveryError>, elapsed: Duration) {
         match error {
             None => self.delivered += 1,
             Some(DeliveryError::Retryable { .. }) => self.retryable += 1,
             Some(DeliveryError::Permanent { .. }) => self.permanent += 1,
         }
-        self.latency_seconds.record(took.as_secs_f64());
+        self.latency_seconds.record(elapsed.as_secs_f64());
     }
 }
 
-/// The attempts of all receivers of one kind, under falcosidekick's and Alertmanager's names.
+/// Delivery metrics for one receiver type, using falcosidekick's and Alertmanager's metric names.
 #[derive(Debug)]
 pub(crate) struct KindMetrics {
     outputs_ok: Counter,
@@ -63,7 +63,7 @@ impl KindMetrics {
     pub(crate) fn register(kind: &'static str) -> Self {
         let outputs = |status: &'static str| {
             counter!(
-                description: "Delivery attempts of this member by type of receiver.",
+                description: "Delivery attempts made by this member, by receiver type.",
                 "falcosecurity_falcosidekick_outputs_total",
                 "destination" => kind,
                 "status" => status,
@@ -73,26 +73,26 @@ impl KindMetrics {
             outputs_ok: outputs("ok"),
             outputs_error: outputs("error"),
             notifications: counter!(
-                description: "Delivery attempts of this member by type of receiver.",
+                description: "Delivery attempts made by this member, by receiver type.",
                 "alertmanager_notifications_total",
                 "integration" => kind,
             ),
             notifications_failed: counter!(
-                description: "Failed delivery attempts of this member by type of receiver.",
+                description: "Failed delivery attempts made by this member, by receiver type.",
                 "alertmanager_notifications_failed_total",
                 "integration" => kind,
             ),
             latency: histogram!(
-                description: "Duration of delivery attempts of this member by type of receiver.",
+                description: "Latency of this member's delivery attempts, by receiver type.",
                 "alertmanager_notification_latency_seconds",
                 "integration" => kind,
             ),
         }
     }
 
-    pub(crate) fn record(&self, error: Option<&DeliveryError>, took: Duration) {
+    pub(crate) fn record(&self, error: Option<&DeliveryError>, elapsed: Duration) {
         self.notifications.increment(1);
-        self.latency.record(took);
+        self.latency.record(elapsed);
 
         if error.is_some() {
             self.outputs_error.increment(1);

@@ -1,4 +1,4 @@
-//! Example notifications: templates are checked with them, and receivers are tested.
+//! Example notifications for validating templates and testing receivers.
 
 use std::sync::Arc;
 
@@ -13,7 +13,7 @@ use uuid::Uuid;
 const ALERT: &str = r#"{"hostname":"web-1","output":"10:33:53.419063181: Warning Sensitive file opened (file=/etc/shadow)","output_fields":{"container.id":"host","fd.name":"/etc/shadow","k8s.ns.name":null,"user.loginuid":1000},"priority":"Warning","rule":"Read sensitive file","source":"syscall","tags":["T1555","host"],"time":"2026-11-23T10:33:53.419063181Z"}"#;
 
 fn notification(content: Content) -> Notification {
-    let message = if matches!(content, Content::Finding(_)) {
+    let message_key = if matches!(content, Content::Finding(_)) {
         0xfeed
     } else {
         0xbeef
@@ -21,7 +21,7 @@ fn notification(content: Content) -> Notification {
     Notification {
         id: NotificationId(7),
         key: Uuid::from_u128(0x1234),
-        message: MessageKey(message),
+        message: MessageKey(message_key),
         receiver: "pager".into(),
         created_at: UnixMillis(1_795_430_034_000),
         attempt: 2,
@@ -53,10 +53,10 @@ pub(super) fn all() -> [Notification; 3] {
 }
 
 pub(super) fn finding() -> Notification {
-    notification(Content::Finding(found(42)))
+    notification(Content::Finding(make_finding(42)))
 }
 
-fn found(sequence: u64) -> Finding {
+fn make_finding(sequence: u64) -> Finding {
     Finding {
         alert_id: alert_id(sequence),
         incident: Some(alert_id(1)),
@@ -67,7 +67,7 @@ fn found(sequence: u64) -> Finding {
         duplicates: 4,
         suppressed_before: 1,
         sender: agent("web-1"),
-        alert: Arc::new(Alert::from_falco_json(ALERT).expect("the example is an alert")),
+        alert: Arc::new(Alert::from_falco_json(ALERT).expect("the example alert is valid")),
     }
 }
 
@@ -81,7 +81,7 @@ pub(super) fn group() -> Notification {
             rule: "Read sensitive file".into(),
             priority: Priority::Warning,
             resources: [("web-1".into(), 1), ("web-2".into(), 1)].into(),
-            example: Some(found(1)),
+            example: Some(make_finding(1)),
         }],
         incidents: vec![alert_id(1), alert_id(2)],
         omitted: 7,
@@ -98,7 +98,7 @@ pub(super) fn summary() -> Notification {
         hosts: [("web-1", 34), ("web-2", 1200)]
             .map(|(name, alerts)| host(name, alerts))
             .into(),
-        alerts_of_other_hosts: 0,
+        other_host_alerts: 0,
         samples: vec![alert_id(1), alert_id(2)],
         examples: vec!["cat /etc/shadow".to_owned()],
     }))
@@ -129,7 +129,7 @@ pub(super) fn archived(sequence: u64) -> tiercel_state::ArchiveAlert {
         sender,
         alert,
         ..
-    } = found(sequence);
+    } = make_finding(sequence);
     let outcome = tiercel_state::AlertOutcome::NoRoute;
     tiercel_state::ArchiveAlert {
         alert_id,

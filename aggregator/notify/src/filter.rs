@@ -1,4 +1,4 @@
-//! Archives that get only some alerts.
+//! Matcher-based filtering for archives.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,28 +11,27 @@ use tiercel_state::ArchiveAlert;
 
 use crate::{Archive, Batching, DeliveryError, Receiver, RejectedAlert};
 
-/// Parses the matchers of a configuration, and reports errors and unknown labels to `document`.
-pub fn read_matchers(texts: &[Located<String>], document: &mut Document) -> Vec<Matcher> {
+/// Parses configured matchers, reporting errors and unknown labels to `document`.
+pub fn read_matchers(sources: &[Located<String>], document: &mut Document) -> Vec<Matcher> {
     let mut matchers = Vec::new();
-    for text in texts {
-        let matcher = match Matcher::parse(&text.value) {
+    for source in sources {
+        let matcher = match Matcher::parse(&source.value) {
             Ok(matcher) => matcher,
             Err(error) => {
-                document.error(text, error.to_string());
+                document.error(source, error.to_string());
                 continue;
             }
         };
 
         let (label, operator, _) = matcher.parts();
-        check_label(text, label, document);
+        check_label(source, label, document);
 
-        // The operators that end with `~` take a regular expression. Warn if it spans several
-        // lines, because YAML turns each line break into a space.
+        // Warn about multiline regexes, because YAML folds each line break into a space.
         if operator.ends_with('~')
-            && let Some((_, pattern)) = text.value.split_once('~')
+            && let Some((_, pattern)) = source.value.split_once('~')
         {
-            let start = text.value.len() - pattern.trim_start().len();
-            document.warn_of_folding(text, start..text.value.trim_end().len());
+            let start = source.value.len() - pattern.trim_start().len();
+            document.warn_if_folded(source, start..source.value.trim_end().len());
         }
 
         matchers.push(matcher);
@@ -40,14 +39,14 @@ pub fn read_matchers(texts: &[Located<String>], document: &mut Document) -> Vec<
     matchers
 }
 
-/// Warns of a label that no alert has.
-pub fn check_label(at: &Located<String>, name: &str, document: &mut Document) {
+/// Warns if `name` isn't a known alert label.
+pub fn check_label(location: &Located<String>, name: &str, document: &mut Document) {
     if let Some(hint) = label::hint(name) {
-        document.warn(at, format!("unknown label `{name}`"), hint);
+        document.warn(location, format!("unknown label `{name}`"), hint);
     }
 }
 
-/// An archive for the alerts that match all matchers.
+/// An archive that only receives alerts that satisfy every matcher.
 #[derive(Debug)]
 pub(crate) struct FilteredArchive {
     pub(crate) archive: Arc<dyn Archive>,
@@ -93,8 +92,8 @@ impl Archive for FilteredArchive {
             .all(|matcher| matcher.matches(&alert.alert))
     }
 
-    fn gets_earlier_alerts(&self) -> bool {
-        self.archive.gets_earlier_alerts()
+    fn wants_backfill(&self) -> bool {
+        self.archive.wants_backfill()
     }
 }
 
@@ -113,9 +112,8 @@ mod tests {
             format!("matchers: [priority <= error, hostname = web-1], file: {{path: {path}}}");
         let archive = testing::receivers(&entry).archive("test").unwrap().clone();
 
-        // As in syslog, a smaller priority is more severe, so `priority <= error` means an error or
-        // worse. Only the second alert matches: the first is not severe enough, and the third has
-        // another host.
+        // As in syslog, `priority <= error` means error or worse. Only the second alert matches:
+        // the first isn't severe enough, and the third is from a different host.
         let alerts = [
             (1, Priority::Warning, "web-1"),
             (2, Priority::Error, "web-1"),
@@ -134,11 +132,11 @@ mod tests {
             }
         });
 
-        // A batch without any matching alert succeeds too.
-        crate::store_or_give_up(&*archive, &alerts[..1], false)
+        // A batch with no matching alerts still succeeds.
+        crate::store_or_skip(&*archive, &alerts[..1], false)
             .await
             .unwrap();
-        crate::store_or_give_up(&*archive, &alerts, false)
+        crate::store_or_skip(&*archive, &alerts, false)
             .await
             .unwrap();
 

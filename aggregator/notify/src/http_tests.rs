@@ -1,5 +1,5 @@
-//! Tests every HTTP receiver against servers that accept, throttle, fail, hang, redirect or respond
-//! without end. The observations form a table of capabilities.
+//! Tests every HTTP receiver against servers that accept, throttle, fail, hang, redirect or stream
+//! forever, and prints a capability matrix.
 
 use std::fmt::Write as _;
 use std::io::Read as _;
@@ -24,43 +24,43 @@ use crate::testing::from_example;
 use crate::{DeliveryError, Notifier as _, Receivers, examples};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Behaviour {
+enum Behavior {
     Accepts,
-    IsBusy,
+    Throttles,
     Fails,
     IsUnavailable,
     /// Reads the request and does not respond.
     Hangs,
     /// Reads the request and closes the connection.
     Closes,
-    /// Redirects to another host, which must not get the alert.
-    Moved,
+    /// Redirects to another host, which must not receive the alert.
+    RedirectsCrossHost,
     /// Redirects to another path.
-    MovedOnHost,
+    RedirectsSameHost,
     /// Accepts the request with a response that never ends.
-    TalksForever,
+    StreamsForever,
 }
 
-/// The expected result of a delivery for each behaviour of a server.
-const EXPECTED: [(Behaviour, &str); 7] = [
-    (Behaviour::IsBusy, "retry after 7s"),
-    (Behaviour::Fails, "retry, may have arrived"),
-    (Behaviour::IsUnavailable, "retry"),
-    (Behaviour::Closes, "retry, may have arrived"),
-    (Behaviour::Moved, "retry, may have arrived"),
-    (Behaviour::MovedOnHost, "delivered"),
-    (Behaviour::TalksForever, "delivered"),
+/// The expected delivery result for each server behavior.
+const EXPECTED: [(Behavior, &str); 7] = [
+    (Behavior::Throttles, "retry after 7s"),
+    (Behavior::Fails, "retry, may have arrived"),
+    (Behavior::IsUnavailable, "retry"),
+    (Behavior::Closes, "retry, may have arrived"),
+    (Behavior::RedirectsCrossHost, "retry, may have arrived"),
+    (Behavior::RedirectsSameHost, "delivered"),
+    (Behavior::StreamsForever, "delivered"),
 ];
 
-/// The most bytes of an endless response that a server may get to send: the limit of the client,
-/// plus the buffers of both sockets.
+/// An upper bound on how much of an endless response gets sent: the client's read limit plus both
+/// socket buffers.
 const READ_BYTES_MAX: usize = 48 << 20;
 
-/// The response of each service to a batch of two alerts. Each receiver reads the keys that it
-/// knows.
+/// A success response for a two-alert batch. It works for every service because receivers ignore
+/// unknown keys.
 const ACCEPTED: &str = r#"{"items": [{"create": {"status": 201}}, {"create": {"status": 201}}]}"#;
 
-/// Head and body of a request.
+/// A request's head and body.
 type RawRequest = (String, Vec<u8>);
 
 #[derive(Debug, Clone, Default)]
@@ -70,23 +70,27 @@ struct TestServer {
 }
 
 impl TestServer {
-    async fn start(behaviour: Behaviour) -> (String, Self) {
+    async fn start(behavior: Behavior) -> (String, Self) {
         let listener = TcpListener::bind(("127.0.0.1", 0)).await.unwrap();
         let url = format!("http://{}", listener.local_addr().unwrap());
         let server = Self::default();
-        let accepting = server.clone();
+        let acceptor = server.clone();
         tokio::spawn(async move {
             while let Ok((stream, _)) = listener.accept().await {
-                let server = accepting.clone();
-                // An error is the end of the connection.
-                tokio::spawn(async move { server.answer(stream, behaviour).await.ok() });
+                let server = acceptor.clone();
+                // An error just means that the connection closed.
+                tokio::spawn(async move { server.handle_connection(stream, behavior).await.ok() });
             }
         });
         (url, server)
     }
 
-    /// Records each HTTP request of a connection, and responds as `behaviour` says.
-    async fn answer(&self, mut stream: TcpStream, behaviour: Behaviour) -> std::io::Result<()> {
+    /// Records each request on a connection and responds according to `behavior`.
+    async fn handle_connection(
+        &self,
+        mut stream: TcpStream,
+        behavior: Behavior,
+    ) -> std::io::Result<()> {
         let mut received = Vec::new();
         loop {
             let head_length = loop {
@@ -98,17 +102,17 @@ impl TestServer {
                 }
             };
             let head = String::from_utf8(received.drain(..head_length).collect()).unwrap();
-            // The receiver `policy_report` first asks whether its report exists. That request is
-            // not recorded.
+            // The `policy_report` receiver first checks whether its report exists. Don't record
+            // that request.
             if head.starts_with("GET ") {
                 stream
                     .write_all(b"HTTP/1.1 404 Not Found\r\ncontent-length: 0\r\n\r\n")
                     .await?;
                 continue;
             }
-            // Many services reject bodies without a length.
+            // Many services reject requests without a `Content-Length`.
             let length: usize = header(&head, "content-length")
-                .expect("a length")
+                .expect("request should have a Content-Length header")
                 .parse()
                 .unwrap();
             while received.len() < length {
@@ -116,7 +120,7 @@ impl TestServer {
                     return Ok(());
                 }
             }
-            let has_moved = head.contains(" /moved ");
+            let followed_redirect = head.contains(" /moved ");
             self.requests
                 .lock()
                 .unwrap()
@@ -127,29 +131,28 @@ impl TestServer {
                     body.len()
                 )
             };
-            let response = match behaviour {
-                // The client has followed the redirect of `MovedOnHost`.
-                _ if has_moved => respond("200 OK", "", ACCEPTED),
-                Behaviour::Accepts => {
+            let response = match behavior {
+                _ if followed_redirect => respond("200 OK", "", ACCEPTED),
+                Behavior::Accepts => {
                     respond("200 OK", "content-type: application/json\r\n", ACCEPTED)
                 }
-                Behaviour::IsBusy => {
+                Behavior::Throttles => {
                     respond("429 Too Many Requests", "retry-after: 7\r\n", "slow down")
                 }
-                Behaviour::Fails => respond("500 Internal Server Error", "", "{}"),
-                Behaviour::IsUnavailable => respond("503 Service Unavailable", "", ""),
-                Behaviour::Moved => respond(
+                Behavior::Fails => respond("500 Internal Server Error", "", "{}"),
+                Behavior::IsUnavailable => respond("503 Service Unavailable", "", ""),
+                Behavior::RedirectsCrossHost => respond(
                     "307 Temporary Redirect",
                     "location: http://other.example/\r\n",
                     "",
                 ),
-                Behaviour::MovedOnHost => {
+                Behavior::RedirectsSameHost => {
                     respond("307 Temporary Redirect", "location: /moved\r\n", "")
                 }
-                Behaviour::Hangs => return std::future::pending().await,
-                Behaviour::Closes => return Ok(()),
-                Behaviour::TalksForever => {
-                    // The announced length is so large that the body never ends.
+                Behavior::Hangs => return std::future::pending().await,
+                Behavior::Closes => return Ok(()),
+                Behavior::StreamsForever => {
+                    // Advertise a length so large that the body effectively never ends.
                     let head = format!(
                         "HTTP/1.1 200 OK\r\ncontent-length: {}\r\n\r\n{ACCEPTED}",
                         usize::MAX >> 2
@@ -169,12 +172,12 @@ impl TestServer {
 fn header<'a>(head: &'a str, name: &str) -> Option<&'a str> {
     let mut headers = head.lines().filter_map(|line| line.split_once(": "));
     headers
-        .find(|(known, _)| known.eq_ignore_ascii_case(name))
+        .find(|(key, _)| key.eq_ignore_ascii_case(name))
         .map(|(_, value)| value)
 }
 
-/// Sends `alert` through the receiver `test` and describes the result. A notifier gets one finding,
-/// and an archive gets a batch of two alerts.
+/// Sends `alert` to the `test` receiver and describes the result. Notifiers get one finding;
+/// archives get a two-alert batch.
 async fn send(receivers: &Receivers, alert: &Arc<Alert>) -> String {
     let result = if let Some(notifier) = receivers.get("test") {
         let Content::Finding(finding) = examples::finding().content else {
@@ -219,7 +222,7 @@ async fn send(receivers: &Receivers, alert: &Arc<Alert>) -> String {
     }
 }
 
-/// Texts that break markup, JSON, mentions, templates and lengths, in an alert of 64 KiB.
+/// Returns a 64 KiB alert designed to break markup, JSON, mentions, templates and length limits.
 fn hostile_alert() -> Arc<Alert> {
     let hostile = "\"\\ </script> <!channel> @all ${x} {{ rule }} \u{1}\u{7f}\r\n\u{2028}\u{202e}漢字 \u{1f600}&amp; *_~`|";
     let text = |bytes: usize| hostile.repeat(bytes / hostile.len() + 1);
@@ -243,8 +246,8 @@ fn hostile_alert() -> Arc<Alert> {
     })
 }
 
-/// The documented length limits of services: kind of receiver, JSON pointer into the body, and
-/// limit in characters. The pointer `""` means the whole body, whose limit is in bytes.
+/// Each service's documented limits, as (receiver type, JSON pointer, maximum characters). An empty
+/// pointer means the entire body, measured in bytes.
 const LIMITS: [(&str, &str, usize); 23] = [
     ("cliq", "/text", 5000),
     ("datadog", "/text", 4000),
@@ -272,20 +275,21 @@ const LIMITS: [(&str, &str, usize); 23] = [
 ];
 
 /// Counts the characters in all strings and keys of a JSON value.
-fn characters(value: &Value) -> usize {
+fn count_chars(value: &Value) -> usize {
     match value {
         Value::String(text) => text.chars().count(),
-        Value::Array(items) => items.iter().map(characters).sum(),
+        Value::Array(items) => items.iter().map(count_chars).sum(),
         Value::Object(entries) => entries
             .iter()
-            .map(|(key, value)| key.chars().count() + characters(value))
+            .map(|(key, value)| key.chars().count() + count_chars(value))
             .sum(),
         Value::Null | Value::Bool(_) | Value::Number(_) => 0,
     }
 }
 
-/// Returns the JSON values of a body, which can be compressed, or a form.
-fn values(head: &str, body: &[u8]) -> Result<Vec<Value>, String> {
+/// Parses a possibly gzipped body as a stream of JSON values. Returns no values for non-JSON
+/// content types.
+fn parse_body(head: &str, body: &[u8]) -> Result<Vec<Value>, String> {
     let mut text = String::from_utf8_lossy(body).into_owned();
     if body.starts_with(&[0x1f, 0x8b]) {
         text.clear();
@@ -293,13 +297,13 @@ fn values(head: &str, body: &[u8]) -> Result<Vec<Value>, String> {
             .read_to_string(&mut text)
             .map_err(|error| error.to_string())?;
     }
-    let others = [
+    let non_json_types = [
         "application/x-www-form-urlencoded",
         "application/vnd.apache.parquet",
         "text/",
     ];
     if header(head, "content-type")
-        .is_some_and(|kind| others.iter().any(|other| kind.starts_with(other)))
+        .is_some_and(|kind| non_json_types.iter().any(|prefix| kind.starts_with(prefix)))
     {
         return Ok(Vec::new());
     }
@@ -309,9 +313,9 @@ fn values(head: &str, body: &[u8]) -> Result<Vec<Value>, String> {
         .map_err(|error| format!("{error}: {head}{text}"))
 }
 
-/// Returns which part of a request carries the credentials, such as `URL`, `body` or the name of a
-/// header. `secrets` are the secrets that the receiver was configured with.
-fn credentials(head: &str, body: &str, secrets: &[String]) -> String {
+/// Returns where a request carries the configured `secrets`, such as `URL`, `body` or a header
+/// name.
+fn locate_credentials(head: &str, body: &str, secrets: &[String]) -> String {
     let authorization = header(head, "authorization").unwrap_or_default();
     let basic = authorization
         .strip_prefix("Basic ")
@@ -327,22 +331,22 @@ fn credentials(head: &str, body: &str, secrets: &[String]) -> String {
         return "signature".to_owned();
     }
 
-    // If a service has a fixed URL, the example values in its path have the token `my-token`.
+    // For services with a fixed URL, the examples put `my-token` in the path.
     let has_secret = |text: &str| {
         text.contains("my-token") || secrets.iter().any(|secret| text.contains(secret))
     };
 
-    // The only line of the head without `: ` is the request line, which has the URL.
+    // The only line without `: ` is the request line, which contains the URL.
     let found = head.lines().find(|line| has_secret(line));
     match found.map(|line| line.split_once(": ").map_or("URL", |(name, _)| name)) {
-        Some(place) => place.to_owned(),
+        Some(location) => location.to_owned(),
         None if has_secret(body) => "body".to_owned(),
         None if secrets.is_empty() => "none".to_owned(),
         None => format!("missing: {secrets:?}"),
     }
 }
 
-/// Returns whether a resolved finding causes a request.
+/// Returns whether resolving a finding triggers a request.
 async fn resolves(receivers: &Receivers, server: &TestServer) -> bool {
     let Some(notifier) = receivers.get("test") else {
         return false;
@@ -352,7 +356,7 @@ async fn resolves(receivers: &Receivers, server: &TestServer) -> bool {
         note: "".into(),
     };
     server.requests.lock().unwrap().clear();
-    // The tests of the presets check the response of the service.
+    // Response handling is covered by the preset tests.
     drop(
         notifier
             .deliver(&Notification {
@@ -380,34 +384,35 @@ fn options(kind: &dyn Kind) -> &'static [&'static str] {
     }
 }
 
-/// Runs one kind of HTTP receiver against servers that accept, fail and misbehave. Returns its line
-/// in the table of capabilities, and a text with each expectation that it has missed.
+/// Runs one receiver type against each server behavior. Returns its row in the capability matrix
+/// and a report of any failed expectations.
 async fn check(kind: &dyn Kind) -> (String, String) {
     let name = kind.name();
-    let mut problems = String::new();
+    let mut failures = String::new();
     let Content::Finding(finding) = examples::finding().content else {
         unreachable!("the example is a finding")
     };
 
-    // First, a server accepts an alert. The request shows the credentials and the template.
-    let (url, server) = TestServer::start(Behaviour::Accepts).await;
+    // First, deliver an alert successfully and inspect the request's credentials and template
+    // output.
+    let (url, server) = TestServer::start(Behavior::Accepts).await;
     let keys = properties(&mut kind.schema(&mut SchemaGenerator::default())).clone();
     let has_text_option = keys.contains_key("text");
 
-    // All checks share one thread, so a request can wait while other receivers render huge alerts.
+    // All checks share a thread, so a request can stall while other receivers render huge alerts.
     let options = &[options(kind), &["timeout: 60s"]].concat();
 
-    // If the receiver has the option `text`, it gets a template with the marker `MINE`, which must
-    // then appear in the body. A `webhook` uses its `text` only if it also has a `body`.
+    // If the receiver has a `text` option, set a template with a `MINE` marker that must show up in
+    // the body. `webhook` only uses `text` if `body` is also set.
     let mut with_template = options.clone();
     with_template.extend(has_text_option.then_some("text: MINE {{ rule }}"));
     with_template.extend((name == "webhook").then_some("body: '{\"text\": {{ text }}}'"));
     let (directory, receivers) = from_example(kind, &url, &with_template);
 
-    // `expect` records a mismatch instead of panicking, so that one run shows all of them.
-    let mut expect = |what: &str, found: &str, expected: &str| {
+    // Collect mismatches instead of panicking, so that a single run reports all of them.
+    let mut expect = |label: &str, found: &str, expected: &str| {
         if found != expected {
-            writeln!(problems, "{name}: {what}: {found}, expected {expected}").unwrap();
+            writeln!(failures, "{name}: {label}: {found}, expected {expected}").unwrap();
         }
     };
     expect(
@@ -416,7 +421,7 @@ async fn check(kind: &dyn Kind) -> (String, String) {
         "delivered",
     );
 
-    // `from_example` writes each secret to a file, and most secrets equal the name of their file.
+    // Most example secrets are the same as their filenames.
     let secrets = std::fs::read_dir(directory.path())
         .unwrap()
         .map(|entry| entry.unwrap().file_name());
@@ -426,18 +431,18 @@ async fn check(kind: &dyn Kind) -> (String, String) {
     let (head, body) = server.requests.lock().unwrap().pop().unwrap_or_default();
     let text = String::from_utf8_lossy(&body).into_owned();
 
-    // The method and the path, such as `POST /api`, are shown in the table.
+    // Extract the method and path, such as `POST /api`, for the matrix.
     let request = head
         .split(['?', '\r'])
         .next()
         .unwrap_or_default()
         .trim_end_matches(" HTTP/1.1")
         .to_owned();
-    // The signature of a body proves the secret without containing it.
+    // A signed request doesn't contain the secret itself.
     let auth = match header(&head, "webhook-signature") {
         Some(_) => "signature".to_owned(),
         None if kind.example().contains("url_file: ") => "URL".to_owned(),
-        None => credentials(&head, &text, &secrets),
+        None => locate_credentials(&head, &text, &secrets),
     };
     expect(
         "template",
@@ -450,8 +455,8 @@ async fn check(kind: &dyn Kind) -> (String, String) {
         "false",
     );
 
-    // `values` parses the JSON values of the body. The expected error is the empty text: none.
-    let content = values(&head, &body);
+    // The body must parse without errors.
+    let content = parse_body(&head, &body);
     expect(
         "body",
         content.as_ref().err().map_or("", String::as_str),
@@ -459,7 +464,7 @@ async fn check(kind: &dyn Kind) -> (String, String) {
     );
     let content = content.unwrap_or_default();
 
-    // The table shows whether the body has an ID by which a service can detect duplicates.
+    // Check whether the body includes an ID that the service could deduplicate on.
     let ids = [
         examples::finding().key.to_string(),
         examples::archived(1).alert_id.to_string(),
@@ -470,25 +475,25 @@ async fn check(kind: &dyn Kind) -> (String, String) {
         .any(|id| format!("{text}{content:?}").contains(id));
     let value_count = content.len();
 
-    // An archive got two alerts. If its only request is the one removed above, it sends batches.
+    // An archive supports batching if both alerts were in the single request popped above.
     let is_batch =
         receivers.archive("test").is_some() && server.requests.lock().unwrap().is_empty();
     let [batch, id, resolve] = [is_batch, has_id, resolves(&receivers, &server).await]
-        .map(|is_able| if is_able { "yes" } else { "-" });
+        .map(|is_supported| if is_supported { "yes" } else { "-" });
 
-    // Second, each behaviour of a server must lead to the expected result of the delivery.
-    for (behaviour, expected) in EXPECTED {
-        let (url, server) = TestServer::start(behaviour).await;
+    // Second, check the delivery result for each server behavior.
+    for (behavior, expected) in EXPECTED {
+        let (url, server) = TestServer::start(behavior).await;
         let (_directory, receivers) = from_example(kind, &url, options);
         let found = send(&receivers, &finding.alert).await;
         let requests = server.requests.lock().unwrap().clone();
 
         // Some receivers read the response to find rejected alerts. They may retry if the response
         // never ends.
-        if behaviour != Behaviour::TalksForever || found != "retry, may have arrived" {
-            expect(&format!("{behaviour:?}"), &found, expected);
+        if behavior != Behavior::StreamsForever || found != "retry, may have arrived" {
+            expect(&format!("{behavior:?}"), &found, expected);
         }
-        if behaviour == Behaviour::MovedOnHost {
+        if behavior == Behavior::RedirectsSameHost {
             let is_same = matches!(&requests[..], [(_, first), (_, second)] if first == second);
             expect("same body after a redirect", &is_same.to_string(), "true");
         }
@@ -500,8 +505,8 @@ async fn check(kind: &dyn Kind) -> (String, String) {
         );
     }
 
-    // Third, a huge alert must give a valid body within the length limits of the service.
-    let (url, server) = TestServer::start(Behaviour::Accepts).await;
+    // Third, a huge alert must produce a valid body that fits the service's limits.
+    let (url, server) = TestServer::start(Behavior::Accepts).await;
     let (_directory, receivers) = from_example(kind, &url, options);
     expect(
         "64 KiB of hostile text",
@@ -509,25 +514,27 @@ async fn check(kind: &dyn Kind) -> (String, String) {
         "delivered",
     );
     let (head, body) = server.requests.lock().unwrap().pop().unwrap_or_default();
-    let sent = values(&head, &body);
-    let invalid: String = sent
+    let sent = parse_body(&head, &body);
+    let parse_error: String = sent
         .as_ref()
         .err()
         .into_iter()
         .flat_map(|error| error.chars().take(200))
         .collect();
-    expect("body with hostile text", &invalid, "");
+    expect("body with hostile text", &parse_error, "");
     let sent = sent.unwrap_or_default();
 
-    // Each limit applies to the value at a JSON pointer, or to the whole body if the pointer is
-    // empty. A missing value counts as too long.
+    // Treat a missing value as too long so that the check fails.
     let mut size = format!("{} KiB", body.len().div_ceil(1024));
-    for (_, pointer, limit) in LIMITS.into_iter().filter(|(limited, ..)| *limited == name) {
+    for (_, pointer, limit) in LIMITS
+        .into_iter()
+        .filter(|(receiver, ..)| *receiver == name)
+    {
         let length = match sent.first().and_then(|value| value.pointer(pointer)) {
             _ if pointer.is_empty() => body.len(),
             // ntfy counts bytes, not characters.
             Some(Value::String(text)) if name == "ntfy" => text.len(),
-            Some(value) => characters(value),
+            Some(value) => count_chars(value),
             None => usize::MAX,
         };
         if length > limit {
@@ -541,28 +548,28 @@ async fn check(kind: &dyn Kind) -> (String, String) {
         write!(size, ", {part} {length} of {limit}").unwrap();
     }
 
-    // The columns `retry` and `Retry-After` are always `yes` and `7s`, because `EXPECTED` requires
-    // that of every receiver.
+    // The `retry` and `Retry-After` columns are hardcoded because `EXPECTED` enforces them for
+    // every receiver.
     let template = if has_text_option { "yes" } else { "-" };
     let line = format!(
         "{name:16}{request:76}{value_count:>4}  yes    7s           {auth:14}{template:10}{batch:7}{id:12}{resolve:9}{size}\n"
     );
-    (line, problems)
+    (line, failures)
 }
 
 #[tokio::test]
-async fn every_http_receiver_survives_what_servers_do() {
-    // Only eight kinds run at a time, so that they do not slow each other down.
+async fn http_receivers_handle_misbehaving_servers() {
+    // Limit concurrency so that the checks don't slow each other down.
     let checks = futures::stream::iter(http_kinds().map(check)).buffered(8);
-    let checked = tokio::time::timeout(Duration::from_secs(300), checks.collect::<Vec<_>>())
+    let results = tokio::time::timeout(Duration::from_secs(300), checks.collect::<Vec<_>>())
         .await
         .unwrap();
-    let (lines, problems): (Vec<_>, Vec<_>) = checked.into_iter().unzip();
+    let (lines, failures): (Vec<_>, Vec<_>) = results.into_iter().unzip();
     let header = [
         "receiver",
         "request",
         "JSON",
-        "retry  Retry-After  auth          template  batch  ID in body  resolve  size of 64 KiB",
+        "retry  Retry-After  auth          template  batch  ID in body  resolve  size with a 64 KiB alert",
     ];
     println!(
         "{:16}{:76}{}  {}\n{}",
@@ -573,13 +580,13 @@ async fn every_http_receiver_survives_what_servers_do() {
         lines.concat()
     );
     assert!(lines.len() > 40, "found only {} receivers", lines.len());
-    assert_eq!(problems.concat(), "");
+    assert_eq!(failures.concat(), "");
 }
 
 /// All receivers run concurrently, because each has to wait for its timeout.
 #[tokio::test]
-async fn every_http_receiver_gives_up_on_a_server_that_hangs() {
-    let (url, server) = TestServer::start(Behaviour::Hangs).await;
+async fn http_receivers_time_out_on_hung_server() {
+    let (url, server) = TestServer::start(Behavior::Hangs).await;
     let Content::Finding(finding) = examples::finding().content else {
         unreachable!("the example is a finding")
     };

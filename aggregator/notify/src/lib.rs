@@ -1,38 +1,47 @@
-//! The receivers. A receiver renders a message, sends it once, and says whether a retry makes
-//! sense. Routing, deduplication, limits and retries happen elsewhere.
+//! Alert receivers. A receiver renders a message, makes a single delivery attempt, and reports
+//! whether a failure is retryable. Routing, deduplication, rate limiting and retries are handled
+//! elsewhere.
 //!
-//! There are two modes. A [`Notifier`] gets what people have to see: notifications after
-//! deduplication, grouping, silences and limits. An [`Archive`] gets every accepted alert in
-//! batches, without a route. Some kinds support both.
+//! There are two modes, and some receiver types support both. A [`Notifier`] sends the
+//! notifications that remain after deduplication, grouping, silences and rate limits. An
+//! [`Archive`] bypasses routing and gets every accepted alert in batches.
 //!
-//! Start with these two traits, which are in this file. [`build`] in `registry.rs` turns the
-//! configuration into [`Receivers`]. `message/` renders what a notification says, and `receivers/`
-//! and `presets/` send it.
+//! Those two traits are the best place to start.
 //!
-//! # A new receiver
+//! # Modules
 //!
-//! If the service takes JSON over HTTP, write a preset: see `presets/mod.rs`. Otherwise copy
-//! `receivers/webhook/` and add a line to `kinds` in `registry.rs`. The options of the new kind are
-//! a type, and the rest follows from it: error messages with line and caret, and the JSON schema of
-//! `aggregator.yaml`.
+//! - `registry` lists the receiver types. Its [`build`] function creates [`Receivers`] from the
+//!   configuration.
+//! - `message` renders notifications.
+//! - `receivers` contains the receiver types that are written in Rust. `presets` implements the
+//!   rest, each defined by one file in the crate's top-level `presets/` directory.
+//! - `archiving` distinguishes a rejected alert from an archive outage, so that an outage doesn't
+//!   create dead letters.
+//!
+//! # Adding a receiver
+//!
+//! If the service accepts JSON over HTTP, write a preset (see `presets/mod.rs`). Otherwise, copy
+//! `receivers/webhook/` and add an entry to `kinds` in `registry.rs`. Define the options as a
+//! struct; configuration diagnostics and the `aggregator.yaml` JSON schema are derived from it.
 //!
 //! ```ignore
-//! /// Posts to a channel of Example Chat.
+//! /// Posts to an Example Chat channel.
 //! #[derive(Debug, Deserialize, JsonSchema)]
 //! #[serde(deny_unknown_fields)]
 //! pub(crate) struct ExampleChatConfig {
-//!     /// Channel.
+//!     /// The channel to post to.
 //!     channel: String,
 //! }
 //!
 //! impl ReceiverConfig for ExampleChatConfig {
 //!     const KIND: &'static str = "example_chat";
 //!     const EXAMPLE: &'static str = "url: https://chat.example.org/api\nchannel: security";
-//!     type Shared = HttpOptions; // URL, TLS, proxy, headers, credentials and timeout, in the same section
+//!     type Shared = HttpOptions; // Adds URL, TLS, proxy, header, credential and timeout options.
 //!
 //!     fn build(self, http: HttpOptions, _: &Context<'_>) -> Result<BuiltReceiver, OptionError> {
 //!         let client = http.client(&[])?;
-//!         Ok(BuiltReceiver::Notifier(Box::new(ExampleChatNotifier { client, channel: self.channel })))
+//!         let notifier = ExampleChatNotifier { client, channel: self.channel };
+//!         Ok(BuiltReceiver::Notifier(Box::new(notifier)))
 //!     }
 //! }
 //! ```
@@ -57,7 +66,7 @@ use std::time::Duration;
 use futures::future::BoxFuture;
 use ring::hmac;
 
-pub use archiving::{store_or_give_up, store_out_of_order};
+pub use archiving::{store_or_skip, store_out_of_order};
 pub use filter::{check_label, read_matchers};
 pub use message::{AlertTemplate, TemplateError};
 
@@ -71,38 +80,37 @@ use tiercel_alert::Text;
 use tiercel_http_client::RequestError;
 use tiercel_state::{ArchiveAlert, Notification, NotificationEvent};
 
-/// What notifying and archiving receivers have in common.
+/// Behavior common to notifiers and archives.
 pub trait Receiver: fmt::Debug + Send + Sync {
-    /// The destination without secrets, for the receiver list.
+    /// The destination to show in the receiver list, with secrets removed.
     fn target(&self) -> String;
 
-    /// Time limit of one attempt.
+    /// The timeout for a single attempt.
     fn timeout(&self) -> Duration;
 }
 
 /// Delivers notifications.
 pub trait Notifier: Receiver {
-    /// Delivers one notification once. Returns how the receiver identifies the message if it can
-    /// update it: later notifications about the same finding contain this reference.
+    /// Makes a single delivery attempt. If the service supports updating messages, returns a
+    /// message reference, which is included in later notifications for the same finding.
     fn deliver<'a>(
         &'a self,
         notification: &'a Notification,
     ) -> BoxFuture<'a, Result<Option<Text>, DeliveryError>>;
 
-    /// Whether [`Self::deliver`] contacts the receiver. If not, its success says nothing about the
-    /// receiver.
+    /// Whether [`Self::deliver`] would contact the service. If it's a no-op, success doesn't imply
+    /// that the service is healthy.
     fn sends(&self, notification: &Notification) -> bool {
         notification.event == NotificationEvent::Alert
     }
 
-    /// Takes the last problem that did not prevent a delivery, such as a rejected recipient or a
-    /// failed template.
+    /// Takes the latest nonfatal error, such as a rejected recipient or a template failure.
     fn take_warning(&self) -> Option<String> {
         None
     }
 
-    /// The HMAC key that verifies webhook calls from the service to Tiercel. With these calls, a
-    /// service reports what people have done with a message.
+    /// The HMAC key for verifying incoming webhooks, which the service sends when a user acts on a
+    /// message.
     fn webhook_key(&self) -> Option<&hmac::Key> {
         None
     }
@@ -110,15 +118,16 @@ pub trait Notifier: Receiver {
 
 /// Stores every accepted alert.
 pub trait Archive: Receiver {
-    /// Stores a batch once and returns the alerts that the service rejected. A batch can be sent
-    /// again, completely or in part: services that support it get the alert ID as the key.
+    /// Makes a single attempt to store a batch, and returns any alerts that the service rejected.
+    /// All or part of a batch may be resent, so the alert ID is used as an idempotency key where
+    /// supported.
     fn store<'a>(
         &'a self,
         alerts: &'a [ArchiveAlert],
     ) -> BoxFuture<'a, Result<Vec<RejectedAlert>, DeliveryError>>;
 
-    /// Stores a single alert outside the ordered sequence of batches. The implementation must not
-    /// overwrite or skip other alerts because of it.
+    /// Stores a single alert outside the normal batch order. This must not cause other alerts to be
+    /// overwritten or skipped.
     fn store_out_of_order<'a>(
         &'a self,
         alert: &'a ArchiveAlert,
@@ -130,7 +139,7 @@ pub trait Archive: Receiver {
         Batching::default()
     }
 
-    /// Takes the last problem that did not prevent storing an alert, such as a failed label.
+    /// Takes the latest nonfatal error, such as a label that failed to render.
     fn take_warning(&self) -> Option<String> {
         None
     }
@@ -140,23 +149,23 @@ pub trait Archive: Receiver {
         true
     }
 
-    /// Whether a newly configured archive starts with the oldest alert of the history.
-    fn gets_earlier_alerts(&self) -> bool {
+    /// Whether a newly configured archive is backfilled from the start of the history.
+    fn wants_backfill(&self) -> bool {
         true
     }
 }
 
-/// When an archive gets a batch.
+/// An archive's batching policy.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Batching {
-    /// The largest batch. After a failure of the leader, at most one batch is sent twice.
+    /// The maximum batch size. At most one batch is resent after a leader failure.
     pub alerts_max: usize,
-    /// How long the first alert of a smaller batch waits for further ones.
+    /// How long to wait for a partial batch to fill, measured from its first alert.
     pub interval: Duration,
 }
 
 impl Default for Batching {
-    /// Batches of up to about 2 MiB, which are sent without waiting.
+    /// Sends batches of up to about 2 MiB with no delay.
     fn default() -> Self {
         Self {
             alerts_max: 1_000,
@@ -165,8 +174,7 @@ impl Default for Batching {
     }
 }
 
-/// An alert that the service of an archive did not accept, and for which it does not suggest a
-/// retry.
+/// An alert that an archive service rejected with a non-retryable error.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RejectedAlert {
     pub alert_id: String,
@@ -174,56 +182,56 @@ pub struct RejectedAlert {
     pub reason: String,
 }
 
-/// Why an attempt failed.
+/// An error from a delivery attempt.
 #[derive(Debug, thiserror::Error)]
 pub enum DeliveryError {
     /// A retry may succeed.
     #[error("{source:#}")]
     Retryable {
-        /// Pause that the receiver asked for.
+        /// The retry delay requested by the receiver.
         after: Option<Duration>,
         /// Whether the receiver may have processed the request despite the error. The retry is then
         /// marked as a possible duplicate.
         may_have_arrived: bool,
         source: anyhow::Error,
     },
-    /// Every retry would fail.
+    /// Retrying won't help.
     #[error("{source:#}")]
     Permanent { source: anyhow::Error },
 }
 
-/// A failure that the content of the request may have caused. A web firewall, for example, responds
-/// to the text of an attack with any status that its operator has chosen.
+/// A failure that may have been caused by the request's content. For example, a web application
+/// firewall that sees an attack payload can respond with any status code.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Refusal {
-    /// The server blames the request.
-    OfRequest,
-    /// The server blames itself, which is usually true. Only repeated failures cast doubt on that.
-    AsOutage,
+pub enum RejectionKind {
+    /// The server reported a problem with the request.
+    ClientError,
+    /// The server reported an outage. This is taken at face value unless the request keeps failing.
+    ServerError,
 }
 
-impl Refusal {
-    /// Returns how often a refused request is repeated before its content counts as the cause. The
-    /// repetitions begin after the server has accepted another request. With `doubts_outage`, more
-    /// are needed, because a server in trouble fails some requests by chance.
-    pub fn repetitions(doubts_outage: bool) -> usize {
-        if doubts_outage { 5 } else { 1 }
+impl RejectionKind {
+    /// Returns how many times to retry a rejected request, after the server has accepted a
+    /// different one, before concluding that its content is the cause. Ruling out an outage takes
+    /// more retries because an unhealthy server fails requests at random.
+    pub fn retries_to_confirm(distrust_server_errors: bool) -> usize {
+        if distrust_server_errors { 5 } else { 1 }
     }
 }
 
 impl DeliveryError {
-    /// Returns how the server has refused the request. Returns `None` if there was no response, or
-    /// if the response asks for a pause with status 429.
-    pub fn refusal(&self) -> Option<Refusal> {
+    /// Classifies the server's rejection. Returns `None` if there was no response, or for a 429
+    /// that specifies a retry delay.
+    pub fn rejection_kind(&self) -> Option<RejectionKind> {
         let Self::Retryable { after, source, .. } = self else {
-            return Some(Refusal::OfRequest);
+            return Some(RejectionKind::ClientError);
         };
 
         match source.downcast_ref::<RequestError>()?.status?.as_u16() {
             429 if after.is_some() => None,
-            408 | 425 | 429 => Some(Refusal::AsOutage),
-            400..500 => Some(Refusal::OfRequest),
-            _ => Some(Refusal::AsOutage),
+            408 | 425 | 429 => Some(RejectionKind::ServerError),
+            400..500 => Some(RejectionKind::ClientError),
+            _ => Some(RejectionKind::ServerError),
         }
     }
 
@@ -238,7 +246,7 @@ impl DeliveryError {
         )
     }
 
-    /// Returns an error after which a retry may succeed, and for which no pause was requested.
+    /// Creates a retryable error with no requested delay.
     pub(crate) fn retryable(may_have_arrived: bool, source: impl Into<anyhow::Error>) -> Self {
         Self::Retryable {
             after: None,

@@ -1,4 +1,4 @@
-//! How a kind of receiver declares its options and is built from them.
+//! Traits for declaring a receiver type's options and building receivers from them.
 
 use std::sync::Arc;
 
@@ -11,26 +11,25 @@ use tiercel_http_client::OptionError;
 
 use crate::{Archive, Notifier};
 
-/// The options of one kind of receiver.
+/// The options for a receiver type.
 pub(crate) trait ReceiverConfig: DeserializeOwned + JsonSchema {
-    /// The key of the section with the options.
+    /// The name of this type's configuration section.
     const KIND: &'static str;
 
-    /// An example of the section, for the documentation.
+    /// An example configuration, used in the documentation.
     const EXAMPLE: &'static str;
 
-    /// Options that several kinds have, in the same section: `HttpOptions`, `TlsOptions` or
-    /// `NoOptions`.
+    /// Common options that appear in the same section: `HttpOptions`, `TlsOptions` or `NoOptions`.
     type Shared: DeserializeOwned + JsonSchema;
 
-    /// Supported modes, the default first.
+    /// The supported modes. The first is the default.
     const MODES: &'static [Mode] = &[Mode::Notify];
 
-    /// Whether people read the messages of this kind, not programs. Routes then send one thread for
-    /// each incident.
-    const IS_FOR_PEOPLE: bool = false;
+    /// Whether messages are read by people rather than software. If so, routes send one thread per
+    /// incident.
+    const IS_HUMAN_FACING: bool = false;
 
-    /// Builds the receiver in one of its modes. Reads files, but opens no connection.
+    /// Builds the receiver in the requested mode. May read files, but doesn't open connections.
     fn build(
         self,
         shared: Self::Shared,
@@ -38,18 +37,18 @@ pub(crate) trait ReceiverConfig: DeserializeOwned + JsonSchema {
     ) -> Result<BuiltReceiver, OptionError>;
 }
 
-/// A kind of receiver.
+/// A receiver type.
 pub(crate) trait Kind: Sync {
-    /// The key of the section with the options of this kind.
+    /// The name of this type's configuration section.
     fn name(&self) -> &str;
 
-    /// Supported modes, the default first.
+    /// The supported modes. The first is the default.
     fn modes(&self) -> &[Mode];
 
-    /// See [`ReceiverConfig::IS_FOR_PEOPLE`].
-    fn is_for_people(&self) -> bool;
+    /// See [`ReceiverConfig::IS_HUMAN_FACING`].
+    fn is_human_facing(&self) -> bool;
 
-    /// Builds a receiver, or reports the errors in its section.
+    /// Builds a receiver, reporting any configuration errors to `document`.
     fn build(
         &self,
         document: &mut Document,
@@ -57,62 +56,62 @@ pub(crate) trait Kind: Sync {
         context: &Context<'_>,
     ) -> Option<BuiltReceiver>;
 
-    /// The JSON schema of the options of this kind.
+    /// The JSON schema for this type's options.
     fn schema(&self, generator: &mut SchemaGenerator) -> Schema;
 
-    /// An example of the options of this kind, in YAML.
+    /// An example configuration in YAML.
     fn example(&self) -> &str;
 }
 
-/// What a receiver is built for.
+/// Settings from outside a receiver's own section.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Context<'a> {
     pub(crate) mode: Mode,
-    /// URL of the web UI.
+    /// The web UI's base URL.
     pub(crate) external_url: Option<&'a str>,
 }
 
-/// A receiver in one mode.
+/// A receiver built for a specific mode.
 #[derive(Debug)]
 pub(crate) enum BuiltReceiver {
     Notifier(Box<dyn Notifier>),
     Archive(Arc<dyn Archive>),
 }
 
-/// What a receiver gets.
+/// Whether the receiver gets notifications or every alert.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 #[schemars(inline)]
 pub(crate) enum Mode {
-    /// Notifications: after routing, deduplication, grouping, silences and limits.
+    /// Send notifications, subject to routing, deduplication, grouping, silences and rate limits.
     Notify,
-    /// Every accepted alert, without a route.
+    /// Send every accepted alert, bypassing routing.
     Archive,
 }
 
-/// For kinds without shared options.
+/// A placeholder for receiver types with no shared options.
 #[derive(Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct NoOptions {}
 
-/// What happens when it is unknown whether a notification was delivered.
+/// How to handle a notification that may or may not have been delivered.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 #[schemars(inline)]
 pub enum DeliveryGuarantee {
-    /// It is sent again, marked as a possible duplicate.
+    /// Resend the notification, marked as a possible duplicate.
     #[default]
     AtLeastOnce,
-    /// It fails, and can be resent manually.
+    /// Mark the notification as failed. You can resend it manually.
     AtMostOnce,
 }
 
-/// Returns the error for a kind or an option that needs a cargo feature which this build lacks.
+/// Returns the error for a receiver type or option that requires a disabled Cargo feature.
 pub(crate) fn built_without(feature: &str) -> String {
-    format!("this aggregator was built without the cargo feature `{feature}`")
+    format!("this aggregator was built without the `{feature}` Cargo feature")
 }
 
-/// Returns the `properties` of a schema, and adds them if they are missing.
+/// Returns a schema's `properties` object, creating it if necessary.
 pub(crate) fn properties(schema: &mut Schema) -> &mut serde_json::Map<String, Value> {
     let properties = schema
         .ensure_object()
@@ -120,5 +119,5 @@ pub(crate) fn properties(schema: &mut Schema) -> &mut serde_json::Map<String, Va
         .or_insert_with(|| json!({}));
     properties
         .as_object_mut()
-        .expect("the properties of a schema are an object")
+        .expect("`properties` is an object")
 }

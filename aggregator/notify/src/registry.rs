@@ -1,4 +1,4 @@
-//! All kinds of receivers, and how an entry of `receivers` becomes one of them.
+//! The registry of receiver types, which builds receivers from the `receivers` configuration.
 
 use std::collections::BTreeMap;
 use std::marker::PhantomData;
@@ -20,59 +20,57 @@ use crate::options::{
 };
 use crate::{Receivers, presets, receivers};
 
-/// Returns all kinds: one line for each that is written in Rust, and the presets.
-///
-/// `Coded` turns the type of a receiver's configuration into a [`Kind`]. It holds no value.
+/// Returns all receiver types: the native ones, then the presets.
 pub(crate) fn kinds() -> impl Iterator<Item = &'static dyn Kind> {
-    let coded: &[&'static dyn Kind] = &[
+    let native: &[&'static dyn Kind] = &[
         #[cfg(feature = "cloud")]
-        &Coded::<receivers::aws::CloudWatchLogsConfig>(PhantomData),
-        &Coded::<receivers::elasticsearch::ElasticsearchConfig>(PhantomData),
-        &Coded::<receivers::file::FileConfig>(PhantomData),
+        &Native::<receivers::aws::CloudWatchLogsConfig>(PhantomData),
+        &Native::<receivers::elasticsearch::ElasticsearchConfig>(PhantomData),
+        &Native::<receivers::file::FileConfig>(PhantomData),
         #[cfg(feature = "kafka")]
-        &Coded::<receivers::kafka::KafkaConfig>(PhantomData),
+        &Native::<receivers::kafka::KafkaConfig>(PhantomData),
         #[cfg(feature = "cloud")]
-        &Coded::<receivers::aws::KinesisConfig>(PhantomData),
+        &Native::<receivers::aws::KinesisConfig>(PhantomData),
         #[cfg(feature = "cloud")]
-        &Coded::<receivers::aws::LambdaConfig>(PhantomData),
+        &Native::<receivers::aws::LambdaConfig>(PhantomData),
         #[cfg(feature = "mqtt")]
-        &Coded::<receivers::mqtt::MqttConfig>(PhantomData),
+        &Native::<receivers::mqtt::MqttConfig>(PhantomData),
         #[cfg(feature = "nats")]
-        &Coded::<receivers::nats::NatsConfig>(PhantomData),
-        &Coded::<receivers::policy_report::PolicyReportConfig>(PhantomData),
+        &Native::<receivers::nats::NatsConfig>(PhantomData),
+        &Native::<receivers::policy_report::PolicyReportConfig>(PhantomData),
         #[cfg(feature = "postgresql")]
-        &Coded::<receivers::postgresql::PostgresqlConfig>(PhantomData),
+        &Native::<receivers::postgresql::PostgresqlConfig>(PhantomData),
         #[cfg(feature = "cloud")]
-        &Coded::<receivers::google::PubSubConfig>(PhantomData),
+        &Native::<receivers::google::PubSubConfig>(PhantomData),
         #[cfg(feature = "rabbitmq")]
-        &Coded::<receivers::rabbitmq::RabbitmqConfig>(PhantomData),
-        &Coded::<receivers::redis::RedisConfig>(PhantomData),
+        &Native::<receivers::rabbitmq::RabbitmqConfig>(PhantomData),
+        &Native::<receivers::redis::RedisConfig>(PhantomData),
         #[cfg(feature = "cloud")]
-        &Coded::<receivers::aws::S3Config>(PhantomData),
+        &Native::<receivers::aws::S3Config>(PhantomData),
         #[cfg(feature = "cloud")]
-        &Coded::<receivers::aws::SecurityLakeConfig>(PhantomData),
+        &Native::<receivers::aws::SecurityLakeConfig>(PhantomData),
         #[cfg(feature = "smtp")]
-        &Coded::<receivers::smtp::SmtpConfig>(PhantomData),
+        &Native::<receivers::smtp::SmtpConfig>(PhantomData),
         #[cfg(feature = "cloud")]
-        &Coded::<receivers::aws::SnsConfig>(PhantomData),
-        &Coded::<receivers::splunk::SplunkConfig>(PhantomData),
+        &Native::<receivers::aws::SnsConfig>(PhantomData),
+        &Native::<receivers::splunk::SplunkConfig>(PhantomData),
         #[cfg(feature = "cloud")]
-        &Coded::<receivers::aws::SqsConfig>(PhantomData),
-        &Coded::<receivers::statsd::StatsdConfig>(PhantomData),
-        &Coded::<receivers::stdout::StdoutConfig>(PhantomData),
+        &Native::<receivers::aws::SqsConfig>(PhantomData),
+        &Native::<receivers::statsd::StatsdConfig>(PhantomData),
+        &Native::<receivers::stdout::StdoutConfig>(PhantomData),
         #[cfg(feature = "cloud")]
-        &Coded::<receivers::google::StorageConfig>(PhantomData),
-        &Coded::<receivers::syslog::SyslogConfig>(PhantomData),
-        &Coded::<receivers::webhook::WebhookConfig>(PhantomData),
+        &Native::<receivers::google::StorageConfig>(PhantomData),
+        &Native::<receivers::syslog::SyslogConfig>(PhantomData),
+        &Native::<receivers::webhook::WebhookConfig>(PhantomData),
     ];
-    coded
+    native
         .iter()
         .copied()
         .chain(presets::all().iter().map(|preset| preset as &dyn Kind))
 }
 
-/// Returns the cargo feature without which a build lacks this kind of receiver.
-fn feature_of(kind: &str) -> Option<&str> {
+/// Returns the Cargo feature that a receiver type requires, if any.
+fn required_feature(kind: &str) -> Option<&str> {
     match kind {
         "cloudwatch_logs" | "gcp_pubsub" | "gcp_storage" | "kinesis" | "lambda" | "s3"
         | "security_lake" | "sns" | "sqs" => Some("cloud"),
@@ -81,37 +79,38 @@ fn feature_of(kind: &str) -> Option<&str> {
     }
 }
 
-/// What an entry has besides the section of its kind.
+/// Options common to all receiver types.
 #[derive(Debug, Deserialize, JsonSchema)]
 struct CommonOptions {
-    /// Name for routes and `watchdog`.
+    /// Receiver name, referenced by routes and `watchdog`.
     #[schemars(with = "String")]
     name: Located<String>,
-    /// What happens when it is unknown whether a notification was delivered. Default:
-    /// at_least_once.
+    /// Delivery guarantee. Controls whether a notification is retried when it may already have been
+    /// delivered. Default: `at_least_once`.
     #[schemars(with = "Option<DeliveryGuarantee>")]
     delivery: Option<Located<DeliveryGuarantee>>,
-    /// Default: archive for files, logs and databases, notify for all others.
+    /// Whether the receiver gets notifications or every alert. Default: `archive` for files, logs
+    /// and databases, otherwise `notify`.
     #[schemars(with = "Option<Mode>")]
     mode: Option<Located<Mode>>,
-    /// Whether messages contain links with which everybody who sees them can acknowledge the
-    /// incident or silence the finding. Default: true, if `external_url` is set.
+    /// Whether messages include links to acknowledge the incident or silence the finding. Anyone
+    /// who can see a message can use its links. Default: true if `external_url` is set.
     action_links: Option<bool>,
-    /// An archive gets only the alerts that match all of these, such as `priority <= warning`.
-    /// Default: all alerts.
+    /// Restricts an archive to alerts that satisfy all of these matchers, such as
+    /// `priority <= warning`. Default: all alerts.
     #[schemars(with = "Option<Vec<String>>")]
     matchers: Option<Vec<Located<String>>>,
 }
 
 const COMMON_KEYS: [&str; 5] = ["name", "delivery", "mode", "action_links", "matchers"];
 
-/// A kind of receiver that is written in Rust, not as a preset. `C` is the type of its options.
-struct Coded<C>(PhantomData<fn() -> C>);
+/// A receiver type implemented in Rust rather than as a preset. `C` is its configuration type.
+struct Native<C>(PhantomData<fn() -> C>);
 
-/// Builds the receivers of a configuration and reports all errors to `document`.
+/// Builds the configured receivers and reports all errors to `document`.
 ///
-/// Also returns the names of all entries, including those that could not be built. `external_url`
-/// is the URL of the web UI, for links.
+/// Also returns the name of every entry, even if it failed to build. `external_url` is the web UI's
+/// URL, used in links.
 pub fn build(
     document: &mut Document,
     entries: &[Section],
@@ -137,11 +136,9 @@ pub fn build(
             document.error(&name, format!("receiver `{}` is defined twice", name.value));
         }
 
-        // `built` is `None` if the entry has no known kind. Otherwise it has the kind, and the
-        // receiver if that could be built.
         let built = build_entry(document, entry, &name, mode, external_url);
         if let Some((kind, _)) = &built {
-            receivers.set_kind(&name.value, kind.name(), kind.is_for_people());
+            receivers.set_kind(&name.value, kind.name(), kind.is_human_facing());
         }
 
         match built.and_then(|(_, receiver)| receiver) {
@@ -149,7 +146,8 @@ pub fn build(
                 if let Some(matcher) = matchers.iter().flatten().next() {
                     document.error(
                         matcher,
-                        "only archives have `matchers`; move them to a route with this receiver",
+                        "`matchers` only applies to archives; move the matchers to a route for \
+                         this receiver",
                     );
                 }
                 let delivery = delivery.map(|delivery| delivery.value).unwrap_or_default();
@@ -164,7 +162,7 @@ pub fn build(
                 if let Some(delivery) = delivery {
                     document.error(
                         &delivery,
-                        "an archive gets every alert at least once; remove `delivery`",
+                        "archives always use at-least-once delivery; remove `delivery`",
                     );
                 }
                 if let Some(matchers) = matchers {
@@ -179,14 +177,14 @@ pub fn build(
         }
 
         names.push(name.value);
-        warn_of_unknown_fields(document, entry);
+        warn_about_unknown_fields(document, entry);
     }
     (receivers, names)
 }
 
-/// Warns of output fields in templates that no alert has: they are printed as an empty text.
-fn warn_of_unknown_fields(document: &mut Document, entry: &Section) {
-    for text in document.texts(entry) {
+/// Warns about unknown output fields in templates, since they render as empty strings.
+fn warn_about_unknown_fields(document: &mut Document, entry: &Section) {
+    for text in document.scalars(entry) {
         for name in output_fields(&text.value) {
             let is_common = label::COMMON.contains(&name);
             let hint = if is_common {
@@ -201,8 +199,8 @@ fn warn_of_unknown_fields(document: &mut Document, entry: &Section) {
     }
 }
 
-/// Finds the kind of an entry and builds its receiver. The kind is returned even if the receiver
-/// cannot be built, because routing depends on the kind and must be the same on all members.
+/// Builds an entry's receiver, or returns `None` if its type is unknown. The type is returned even
+/// if the build fails, because routing depends on it and must be the same on all members.
 fn build_entry(
     document: &mut Document,
     entry: &Section,
@@ -210,7 +208,7 @@ fn build_entry(
     mode: Option<Located<Mode>>,
     external_url: Option<&str>,
 ) -> Option<(&'static dyn Kind, Option<BuiltReceiver>)> {
-    // Besides the common keys, an entry must have exactly one key: the name of its kind.
+    // Besides the common keys, an entry must have exactly one key, which names its type.
     let mut sections: BTreeMap<String, Section> = document.read(entry)?;
     sections.retain(|key, _| !COMMON_KEYS.contains(&key.as_str()));
     let known: Vec<&str> = COMMON_KEYS
@@ -221,14 +219,14 @@ fn build_entry(
     let mut found = None;
     for (key, section) in &sections {
         match kinds().find(|kind| kind.name() == key) {
-            None => match feature_of(key) {
+            None => match required_feature(key) {
                 Some(feature) => document.error(section, built_without(feature)),
                 None => document.unknown_key(section, &known),
             },
             Some(kind) if found.is_none() => found = Some((kind, section)),
             Some(_) => document.error(
                 section,
-                "a receiver has exactly one kind; define another receiver for this one",
+                "a receiver can have only one type; move this to a separate receiver",
             ),
         }
     }
@@ -236,7 +234,7 @@ fn build_entry(
         document.error(
             name,
             format!(
-                "receiver `{}` has no kind: add one, such as `webhook` or `slack`",
+                "receiver `{}` has no type; add one, such as `webhook` or `slack`",
                 name.value
             ),
         );
@@ -256,7 +254,7 @@ fn build_entry(
         );
     }
 
-    // The first mode of a kind is its default.
+    // The first supported mode is the default.
     let mode = mode
         .map(|mode| mode.value)
         .or(kind.modes().first().copied())?;
@@ -267,7 +265,7 @@ fn build_entry(
     ))
 }
 
-impl<C: ReceiverConfig> Kind for Coded<C> {
+impl<C: ReceiverConfig> Kind for Native<C> {
     fn name(&self) -> &str {
         C::KIND
     }
@@ -276,8 +274,8 @@ impl<C: ReceiverConfig> Kind for Coded<C> {
         C::MODES
     }
 
-    fn is_for_people(&self) -> bool {
-        C::IS_FOR_PEOPLE
+    fn is_human_facing(&self) -> bool {
+        C::IS_HUMAN_FACING
     }
 
     fn build(
@@ -287,8 +285,8 @@ impl<C: ReceiverConfig> Kind for Coded<C> {
         context: &Context<'_>,
     ) -> Option<BuiltReceiver> {
         let (config, shared) = document.read_both::<C, C::Shared>(section)?;
-        let built = config.build(shared, context);
-        built
+        let result = config.build(shared, context);
+        result
             .map_err(|OptionError { key, reason }| document.error_in(section, key, reason))
             .ok()
     }
@@ -305,12 +303,12 @@ impl<C: ReceiverConfig> Kind for Coded<C> {
     }
 }
 
-/// Returns the JSON schema of an entry of `receivers`.
+/// Returns the JSON schema for a `receivers` entry.
 pub fn schema(generator: &mut SchemaGenerator) -> Schema {
     let mut schema = CommonOptions::json_schema(generator);
     let kinds = kinds().map(|kind| {
         let mut schema = kind.schema(generator);
-        let example = yaml::parse(kind.example()).expect("a test reads every example");
+        let example = yaml::parse(kind.example()).expect("example should be valid YAML");
         schema.insert(
             "examples".to_owned(),
             example.iter().map(Node::to_json).collect(),
@@ -322,7 +320,7 @@ pub fn schema(generator: &mut SchemaGenerator) -> Schema {
     schema.insert("additionalProperties".to_owned(), json!(false));
     schema.insert(
         "description".to_owned(),
-        json!("A name and exactly one kind of receiver."),
+        json!("A name and exactly one receiver type."),
     );
     schema
 }
@@ -360,25 +358,29 @@ mod tests {
     }
 
     #[test]
-    fn every_optional_kind_names_its_feature() {
+    fn required_features_match_cfg_attributes() {
         let source = include_str!("registry.rs");
-        let conditions = source.lines().filter_map(|line| {
+        let cfg_features = source.lines().filter_map(|line| {
             let rest = line.trim().strip_prefix("#[cfg(feature = \"")?;
             rest.strip_suffix("\")]")
         });
-        let features = kinds().filter_map(|kind| feature_of(kind.name()));
-        assert_eq!(features.collect::<Vec<_>>(), conditions.collect::<Vec<_>>());
+        let features = kinds().filter_map(|kind| required_feature(kind.name()));
+        assert_eq!(
+            features.collect::<Vec<_>>(),
+            cfg_features.collect::<Vec<_>>()
+        );
     }
 
-    /// Returns what the doc comments of tests say about a kind: "Tests `a`, `b` against a server."
+    /// Describes how a receiver type is tested, based on test doc comments of the form "Tests `a`,
+    /// `b` against a server."
     fn tested_against(kind: &str) -> String {
         let source = Path::new(env!("CARGO_MANIFEST_DIR")).join("src");
-        let folders = fs::read_dir(source.join("receivers"))
+        let dirs = fs::read_dir(source.join("receivers"))
             .unwrap()
             .map(|entry| entry.unwrap().path());
-        let files = folders
+        let files = dirs
             .chain([source.join("presets")])
-            .map(|folder| fs::read_to_string(folder.join("tests.rs")));
+            .map(|dir| fs::read_to_string(dir.join("tests.rs")));
         let text: String = files.flatten().collect();
         let claims = text
             .lines()
@@ -389,23 +391,23 @@ mod tests {
             .collect();
         match kind {
             "file" | "stdout" => String::new(),
-            _ if servers.is_empty() => " Tested against a fake.".to_owned(),
+            _ if servers.is_empty() => " Tested against a mock.".to_owned(),
             _ => format!(" Tested against {}.", servers.join(" and ")),
         }
     }
 
-    /// Writes `docs/reference/receivers.md` from the registry.
+    /// Generates `docs/reference/receivers.md` from the registry.
     #[test]
     fn documentation_is_up_to_date() {
         let mut text = "\
 # Receivers
 
-All kinds of `receivers` in `aggregator.yaml`. Notifying receivers get notifications: after routing, deduplication,
-grouping, silences and limits. Archives get every accepted alert. All HTTP receivers have the options of `webhook`: URL,
-TLS, proxy, headers, credentials and timeout. See also [notifications](../tasks/notifications.md) and [archives](../tasks/archives.md).
+This page lists the receiver types for `aggregator.yaml`. In `notify` mode, a receiver gets notifications after routing, deduplication,
+grouping, silencing and rate limiting. In `archive` mode, it gets every accepted alert. All HTTP receivers accept the same URL,
+TLS, proxy, header, credential and timeout options as `webhook`. See also [notifications](../tasks/notifications.md) and [archives](../tasks/archives.md).
 
-Each section says what the tests send to: a real server, an emulator that others wrote, or a fake that we wrote from the
-documentation of the service. No test uses an account of a hosted service.
+Each section notes what the receiver is tested against: a real server, a third-party emulator, or a mock based on the
+service's documentation. None of the tests run against a hosted service.
 
 "
         .to_owned();
@@ -414,7 +416,7 @@ documentation of the service. No test uses an account of a hosted service.
         all.sort_by_key(|kind| kind.name());
         for kind in all {
             let (name, schema) = (kind.name(), kind.schema(&mut generator));
-            let about = |value: &Value| {
+            let description = |value: &Value| {
                 value["description"]
                     .as_str()
                     .unwrap_or_default()
@@ -430,27 +432,27 @@ documentation of the service. No test uses an account of a hosted service.
             write!(
                 text,
                 "## {name}\n\n{} Mode: {}.{tested}\n\n",
-                about(&schema),
+                description(&schema),
                 modes.join(" or ")
             )
             .unwrap();
 
-            // The options that all HTTP receivers share are listed only for `webhook`.
+            // List the shared HTTP options only under `webhook`.
             let shared = HttpOptions::json_schema(&mut generator);
             let is_http = name != "webhook" && schema["properties"].get("url").is_some();
-            let is_own = |key: &str| {
+            let is_listed = |key: &str| {
                 !is_http
                     || shared
                         .get("properties")
-                        .is_none_or(|it| it.get(key).is_none())
+                        .is_none_or(|shared_keys| shared_keys.get(key).is_none())
             };
             for (key, option) in schema["properties"]
                 .as_object()
                 .into_iter()
                 .flatten()
-                .filter(|(key, _)| is_own(key))
+                .filter(|(key, _)| is_listed(key))
             {
-                writeln!(text, "* `{key}`: {}", about(option)).unwrap();
+                writeln!(text, "* `{key}`: {}", description(option)).unwrap();
             }
             let example = kind.example().replace('\n', "\n    ");
             write!(
@@ -463,7 +465,7 @@ documentation of the service. No test uses an account of a hosted service.
             .assert_eq(text.trim_end());
     }
 
-    /// Returns the errors in the options of a receiver, which begin in line 3.
+    /// Builds a receiver and returns its configuration errors. The options start on line 3.
     fn errors_in(kind: &str, options: &[String]) -> Vec<String> {
         let text = format!("- name: test\n  {kind}:\n    {}\n", options.join("\n    "));
         let mut document = Document::parse("receivers.yaml", &text, "RECEIVERS__", []);
@@ -485,16 +487,14 @@ documentation of the service. No test uses an account of a hosted service.
         errors
     }
 
-    /// Spoils the documented example of each kind of receiver, one top-level key at a time.
-    /// `errors_in` builds a receiver from lines of YAML, and returns the errors of that
-    /// configuration.
+    /// Mutates each receiver type's documented example, one top-level key at a time.
     #[test]
-    fn each_key_of_each_example_can_be_removed_misspelt_and_of_the_wrong_type() {
+    fn reports_missing_misspelled_and_mistyped_keys() {
         let (mut keys, mut problems) = (0, Vec::new());
         for kind in kinds() {
             let lines: Vec<String> = kind.example().lines().map(str::to_owned).collect();
 
-            // A line without indentation starts a key. `with` replaces that key and its value.
+            // Each unindented line starts a key.
             for (index, line) in lines
                 .iter()
                 .enumerate()
@@ -502,32 +502,34 @@ documentation of the service. No test uses an account of a hosted service.
             {
                 let (key, _) = line.split_once(':').unwrap();
 
-                // The value ends before the next key, or with the example.
+                // The value extends to the next key or the end of the example.
                 let end = (index + 1..).find(|next| {
                     lines
                         .get(*next)
-                        .is_none_or(|it| it.starts_with(char::is_alphabetic))
+                        .is_none_or(|next_line| next_line.starts_with(char::is_alphabetic))
                 });
-                let with = |new: &[String]| [&lines[..index], new, &lines[end.unwrap()..]].concat();
+                let replace_key =
+                    |new: &[String]| [&lines[..index], new, &lines[end.unwrap()..]].concat();
 
-                // Removing the key must leave a working receiver or give an error. `errors_in`
-                // asserts that.
-                errors_in(kind.name(), &with(&[]));
+                // Removing the key must yield a working receiver or an error, which `errors_in`
+                // asserts.
+                errors_in(kind.name(), &replace_key(&[]));
 
-                // A misspelt key and a wrong type must each be reported in the line of the key.
-                for (wrong, expected) in [
+                // Misspelled keys and type errors must be reported on the key's line.
+                for (bad_line, expected) in [
                     (format!("{key}x: a"), "unknown key"),
                     (format!("{key}: [[]]"), "expected"),
                 ] {
-                    let errors = errors_in(kind.name(), &with(std::slice::from_ref(&wrong)));
+                    let errors =
+                        errors_in(kind.name(), &replace_key(std::slice::from_ref(&bad_line)));
 
-                    // The options begin in line 3 of the file.
-                    let place = format!("receivers.yaml:{}:", index + 3);
+                    // The options start on line 3.
+                    let location = format!("receivers.yaml:{}:", index + 3);
                     if !errors
                         .iter()
-                        .any(|error| error.starts_with(&place) && error.contains(expected))
+                        .any(|error| error.starts_with(&location) && error.contains(expected))
                     {
-                        problems.push(format!("{}: {wrong}: {errors:?}", kind.name()));
+                        problems.push(format!("{}: {bad_line}: {errors:?}", kind.name()));
                     }
                 }
                 keys += 1;
@@ -536,13 +538,13 @@ documentation of the service. No test uses an account of a hosted service.
         assert!(keys > 100, "found only {keys} keys");
         assert!(problems.is_empty(), "{}", problems.join("\n"));
 
-        // A required key that is missing is reported at the kind of the receiver.
+        // A missing required key is reported at the receiver type.
         let errors = errors_in("s3", &["region: eu-west-1".to_owned()]);
         assert_eq!(errors, ["receivers.yaml:2:3: missing key `[0].s3.bucket`"]);
     }
 
     #[test]
-    fn each_entry_has_a_name_and_one_kind() {
+    fn builds_notifiers_and_archives() {
         check(
             r#"
 - {name: a, stdout: {}}
@@ -559,11 +561,9 @@ documentation of the service. No test uses an account of a hosted service.
         );
     }
 
-    /// Each entry has at least one mistake. `check` builds the receivers from this YAML, and
-    /// compares the report with the snapshot: no error may hide another one, and each points at its
-    /// place.
+    /// Every entry is invalid. No error may mask another.
     #[test]
-    fn all_errors_are_reported_with_their_place() {
+    fn reports_all_errors_with_locations() {
         check(
             r#"
 - {name: a}
@@ -584,13 +584,13 @@ documentation of the service. No test uses an account of a hosted service.
             expect![[r#"
                 17 errors in the configuration
 
-                error: receiver `a` has no kind: add one, such as `webhook` or `slack`
+                error: receiver `a` has no type; add one, such as `webhook` or `slack`
                  --> receivers.yaml:2:10
                   |
                 2 | - {name: a}
                   |          ^
 
-                error: a receiver has exactly one kind; define another receiver for this one
+                error: a receiver can have only one type; move this to a separate receiver
                  --> receivers.yaml:3:21
                   |
                 3 | - {name: b, stdout: {}, file: {path: /dev/null}}
@@ -680,7 +680,7 @@ documentation of the service. No test uses an account of a hosted service.
                 12 | - {name: f, mode: archive, stdout: {}}
                    |                   ^^^^^^^
 
-                error: an archive gets every alert at least once; remove `delivery`
+                error: archives always use at-least-once delivery; remove `delivery`
                   --> receivers.yaml:13:23
                    |
                 13 | - {name: g, delivery: at_most_once, file: {path: g.jsonl}}

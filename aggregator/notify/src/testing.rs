@@ -1,4 +1,4 @@
-//! Real servers for tests.
+//! Test helpers for starting servers and building receivers.
 
 use std::ffi::OsStr;
 use std::fs;
@@ -28,12 +28,12 @@ use crate::presets::{self, Preset};
 use crate::receivers::cloud::Environment;
 use crate::{Archive, DeliveryError, Receivers, examples, registry};
 
-/// A server that is stopped at the end of the test.
+/// A server process that is killed on drop.
 pub(crate) struct Server(Child);
 
 impl Server {
-    /// Starts a program and waits until it accepts connections. Without the program, prints why the
-    /// test is skipped.
+    /// Starts `program` and waits until it accepts connections. If it isn't installed, reports the
+    /// test as skipped and returns `None`.
     pub(crate) fn start(
         program: &str,
         args: impl IntoIterator<Item = impl AsRef<OsStr>>,
@@ -42,23 +42,21 @@ impl Server {
         let test = std::thread::current().name().unwrap_or_default().to_owned();
         assert!(
             test.ends_with("_with_server"),
-            "add `_with_server` to the name, for `make test-unit` and retries"
+            "test name must end in `_with_server`; `make test-unit` and test retries rely on it"
         );
         let spawned = command(program).args(args).stdin(Stdio::null()).spawn();
         let Ok(child) = spawned else {
-            tiercel_skip::skip(format!(
-                "{program} is not installed; `make setup` installs it"
-            ));
+            tiercel_skip::skip(format!("{program} is not installed; run `make setup`"));
             return None;
         };
         let mut server = Self(child);
-        // RabbitMQ needs half a minute on a busy machine.
+        // RabbitMQ can take 30 seconds to start on a busy machine.
         let deadline = Instant::now() + Duration::from_secs(120);
         while TcpStream::connect(("127.0.0.1", port)).is_err() {
             assert!(server.0.try_wait().unwrap().is_none(), "{program} exited");
             assert!(
                 Instant::now() < deadline,
-                "{program} does not accept connections"
+                "timed out waiting for {program} to accept connections"
             );
             sleep(Duration::from_millis(20));
         }
@@ -73,7 +71,7 @@ impl Drop for Server {
     }
 }
 
-/// Returns the command for a program of `dev/setup.sh` or of the system.
+/// Returns a command for `program`, preferring the copy installed by `dev/setup.sh`.
 pub(crate) fn command(program: &str) -> Command {
     let installed = Path::new(env!("CARGO_MANIFEST_DIR"))
         .join("../../.tools/bin")
@@ -85,7 +83,7 @@ pub(crate) fn command(program: &str) -> Command {
     })
 }
 
-/// Serves HTTP on this port, or on a free one if it is 0, and returns the URL.
+/// Serves HTTP on `port` (0 picks a free one) and returns the URL.
 pub(crate) fn serve<R>(port: u16, respond: R) -> String
 where
     R: Fn(&Parts, &str) -> Response + Clone + Send + Sync + 'static,
@@ -97,7 +95,7 @@ where
     listener.set_nonblocking(true).unwrap();
     let url = format!("http://{}", listener.local_addr().unwrap());
 
-    // The server has its own thread, so that it also responds while the test blocks.
+    // Use a dedicated thread so that the server keeps responding while the test blocks.
     std::thread::spawn(move || {
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_all()
@@ -110,8 +108,8 @@ where
     url
 }
 
-/// Starts a proxy that terminates TLS for `host` and relays to a port on loopback. Returns the
-/// options that use it.
+/// Starts a proxy that terminates TLS for `host` and forwards to a loopback port. Returns HTTP
+/// options that use the proxy.
 pub(crate) async fn proxy_with_tls(directory: &Path, host: &str, port: u16) -> HttpOptions {
     let pair = rcgen::generate_simple_self_signed([host.to_owned()]).unwrap();
     let ca_file = directory.join(format!("{host}.crt"));
@@ -129,7 +127,7 @@ pub(crate) async fn proxy_with_tls(directory: &Path, host: &str, port: u16) -> H
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let proxy_url = format!("http://{}", listener.local_addr().unwrap());
 
-    // The proxy accepts any `CONNECT` request, and then passes on the decrypted bytes.
+    // Accept any `CONNECT` request, then forward the decrypted bytes.
     let relay = async |acceptor: TlsAcceptor, mut client: tokio::net::TcpStream, port| {
         let mut head = Vec::new();
         while !head.ends_with(b"\r\n\r\n") {
@@ -169,7 +167,7 @@ pub(crate) fn environment(variables: &[(&str, &str)]) -> Environment {
     }
 }
 
-/// Returns the response to a GET request.
+/// Sends a GET request and returns the response body.
 pub(crate) async fn get(url: String) -> Result<String, RequestError> {
     let client = HttpOptions {
         url: Some(url.clone()),
@@ -185,22 +183,28 @@ pub(crate) fn free_port() -> u16 {
     tiercel_ports::free_address().unwrap().port()
 }
 
-/// Builds a receiver named `test` from the documented example of `kind` and the lines in `more`. It
-/// sends to `url`. Its secrets are files in the returned directory, and most contain their own file
-/// name.
-pub(crate) fn from_example(kind: &dyn Kind, url: &str, more: &[&str]) -> (TempDir, Receivers) {
+/// Builds a receiver named `test` that sends to `url`, from the documented example for `kind` plus
+/// `extra_lines`. Secret files are created in the returned directory, and most contain their own
+/// filename.
+pub(crate) fn from_example(
+    kind: &dyn Kind,
+    url: &str,
+    extra_lines: &[&str],
+) -> (TempDir, Receivers) {
     let directory = tempfile::tempdir().unwrap();
     let preset = presets::all()
         .iter()
         .find(|preset| Kind::name(*preset) == kind.name());
 
-    // If the service has a fixed URL, its path is kept and only its host is replaced.
+    // If the service has a fixed URL, keep its path and replace only the host.
     let path = preset.and_then(Preset::service_path).unwrap_or_default();
-    let timeout = more.iter().find(|line| line.starts_with("timeout: "));
+    let timeout = extra_lines
+        .iter()
+        .find(|line| line.starts_with("timeout: "));
     let timeout = timeout.copied().unwrap_or("timeout: 5s");
     let mut lines = vec![format!("url: {url}{path}"), timeout.to_owned()];
 
-    // Receivers for AWS get a credentials file, so that they look for no key in the environment.
+    // Give AWS receivers a credentials file so that they don't search the environment.
     let aws_kinds = [
         "cloudwatch_logs",
         "kinesis",
@@ -214,11 +218,11 @@ pub(crate) fn from_example(kind: &dyn Kind, url: &str, more: &[&str]) -> (TempDi
         lines.push("credentials_file: /etc/tiercel/secrets/aws-credentials".to_owned());
     }
 
-    // The example's own URL and timeout are left out, because the lines above replace them.
+    // Drop the example's URL and timeout in favor of the ones above.
     let example = kind
         .example()
         .lines()
-        .chain(more.iter().copied())
+        .chain(extra_lines.iter().copied())
         .map(str::to_owned);
     let is_replaced = |line: &String| {
         ["url: ", "url_file: ", "timeout: "]
@@ -227,11 +231,11 @@ pub(crate) fn from_example(kind: &dyn Kind, url: &str, more: &[&str]) -> (TempDi
     };
     lines.extend(example.filter(|line| !is_replaced(line)));
 
-    // Each path of a secret is replaced by that of a new temporary file. The file name ends with
-    // the line, or at the `,` or `}` of an inline mapping.
+    // Point each secret path at a new temporary file. The filename runs to the end of the line, or
+    // to the `,` or `}` in a flow mapping.
     for line in &mut lines {
-        while let Some((start, rest)) = line.split_once("/etc/tiercel/secrets/") {
-            let (name, end) = rest.split_at(rest.find(['}', ',']).unwrap_or(rest.len()));
+        while let Some((prefix, rest)) = line.split_once("/etc/tiercel/secrets/") {
+            let (name, suffix) = rest.split_at(rest.find(['}', ',']).unwrap_or(rest.len()));
             let path = directory.path().join(name);
             let content = match name {
                 "aws-credentials" => {
@@ -241,7 +245,7 @@ pub(crate) fn from_example(kind: &dyn Kind, url: &str, more: &[&str]) -> (TempDi
                 _ => name,
             };
             fs::write(&path, content).unwrap();
-            *line = format!("{start}{}{end}", path.display());
+            *line = format!("{prefix}{}{suffix}", path.display());
         }
     }
     let text = format!(
@@ -261,7 +265,7 @@ pub(crate) fn from_example(kind: &dyn Kind, url: &str, more: &[&str]) -> (TempDi
     )
 }
 
-/// Builds an archive from its options.
+/// Builds an archive from YAML options.
 pub(crate) fn archive(kind: &str, options: &str) -> Arc<dyn Archive> {
     receivers(&format!("mode: archive, {kind}: {{{options}}}"))
         .archive("test")
@@ -269,7 +273,7 @@ pub(crate) fn archive(kind: &str, options: &str) -> Arc<dyn Archive> {
         .clone()
 }
 
-/// Builds a receiver with the name `test` from the other keys of its entry.
+/// Builds a receiver named `test`. `entry` supplies the remaining keys.
 pub(crate) fn receivers(entry: &str) -> Receivers {
     try_receivers(entry).unwrap_or_else(|errors| panic!("{errors}"))
 }
@@ -284,13 +288,14 @@ pub(crate) fn try_receivers(entry: &str) -> Result<Receivers, String> {
         .map_err(|errors| errors.to_string())
 }
 
-/// Builds an archive from its options in JSON.
-pub(crate) fn archive_of(kind: &str, options: &Value) -> Arc<dyn Archive> {
+/// Builds an archive from JSON options.
+pub(crate) fn archive_from_json(kind: &str, options: &Value) -> Arc<dyn Archive> {
     archive(kind, options.to_string().trim_matches(['{', '}']))
 }
 
-/// Stores the example alerts with these sequence numbers. Returns the text of a retryable error.
-pub(crate) async fn store(
+/// Stores the example alerts with these sequence numbers. Returns retryable errors as strings and
+/// panics on any other failure.
+pub(crate) async fn store_examples(
     archive: &dyn Archive,
     sequences: impl IntoIterator<Item = u64>,
 ) -> Result<(), String> {
@@ -304,7 +309,7 @@ pub(crate) async fn store(
 }
 
 /// Writes a self-signed certificate for `localhost` to `server.crt`, and its key to `server.key`.
-pub(crate) fn certify(directory: &Path) {
+pub(crate) fn write_self_signed_cert(directory: &Path) {
     let pair = rcgen::generate_simple_self_signed(["localhost".to_owned()]).unwrap();
     fs::write(directory.join("server.crt"), pair.cert.pem()).unwrap();
     fs::write(
@@ -314,9 +319,9 @@ pub(crate) fn certify(directory: &Path) {
     .unwrap();
 }
 
-/// Starts an OAuth 2 token server, and returns the option `oauth2` for it. The server accepts only
-/// the client `tiercel`, with its secret in the request body. Each token consists of the grant
-/// type, any refresh token, the scope and a serial number.
+/// Starts an OAuth 2.0 token server and returns the matching `oauth2` option. The server accepts
+/// only the `tiercel` client, with its secret in the request body. Each token consists of the grant
+/// type, the refresh token if any, the scope and a counter.
 #[cfg(any(feature = "kafka", feature = "smtp"))]
 pub(crate) fn serve_oauth(directory: &Path) -> Value {
     let issued = Arc::new(std::sync::atomic::AtomicU32::new(0));

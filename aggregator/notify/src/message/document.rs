@@ -1,5 +1,5 @@
-//! The JSON document of a notification: the keys of Falco, which other programs read, and an object
-//! `tiercel` with what the cluster adds.
+//! The JSON form of a notification: a Falco-compatible alert, plus a `tiercel` object with cluster
+//! metadata.
 
 use std::borrow::Cow;
 use std::cmp::Reverse;
@@ -13,20 +13,20 @@ use tiercel_state::{
     RateLimitSummary, Sender, UnixMillis, rfc3339,
 };
 
-/// The event source of the alerts that stand for a group or for a rate-limit summary.
+/// The event source for synthetic alerts that represent a group or rate-limit summary.
 const SOURCE: &str = "tiercel";
 
 const SUMMARY_TAG: &str = "tiercel_rate_limit_summary";
 
 const GROUP_TAG: &str = "tiercel_group";
 
-/// The object `tiercel` in the document: what the cluster adds to the keys of Falco.
+/// The document's `tiercel` object.
 #[derive(Debug, Serialize)]
 struct Envelope<'a> {
     kind: &'static str,
-    /// This ID is the same in all attempts, so that receivers can recognise duplicates.
+    /// Stable across retries, so that receivers can deduplicate.
     notification_id: String,
-    /// The number in `tiercelctl notifications list` and `dead-letters list`.
+    /// The number shown by `tiercelctl notifications list` and `dead-letters list`.
     notification_number: u64,
     receiver: &'a str,
     attempt: u32,
@@ -36,7 +36,7 @@ struct Envelope<'a> {
     last_seen: String,
     /// Number of alerts in this notification.
     alerts: u64,
-    /// The incident, if the receiver gets one thread for each incident.
+    /// The incident, if the receiver uses one thread per incident.
     #[serde(skip_serializing_if = "Option::is_none")]
     incident: Option<Value>,
     #[serde(flatten)]
@@ -49,11 +49,11 @@ enum EnvelopeContent<'a> {
     Finding {
         alert_id: String,
         fingerprint: String,
-        /// The workload or host of the finding.
+        /// The finding's workload or host.
         resource: String,
-        /// Duplicates within the deduplication window, until this attempt.
+        /// The number of duplicates in the deduplication window as of this attempt.
         duplicates: u64,
-        /// The number of suppressed alerts of this finding since its last notification.
+        /// The number of alerts suppressed since the finding's last notification.
         suppressed_before: u64,
         sender: Value,
     },
@@ -64,18 +64,18 @@ enum EnvelopeContent<'a> {
         /// Labels that the findings have in common.
         group: BTreeMap<String, String>,
         findings: Vec<GroupMember<'a>>,
-        /// The number of further findings, which are not listed.
+        /// The number of additional findings that aren't listed.
         omitted: u64,
     },
 }
 
-/// Findings of a group that differ only in their resources.
+/// A set of findings within a group that differ only by resource.
 #[derive(Debug, Serialize)]
 struct GroupMember<'a> {
     rule: &'a str,
     priority: &'static str,
     resources: Vec<&'a str>,
-    /// One of the findings in full. Only a limited number of members have an example.
+    /// Full details for one of the findings. Only a limited number of entries include an example.
     #[serde(flatten)]
     example: Option<Example>,
 }
@@ -89,7 +89,7 @@ struct Example {
     duplicates: u64,
     suppressed_before: u64,
     sender: Value,
-    /// The alert as Falco prints it.
+    /// The alert in Falco's JSON format.
     alert: Value,
 }
 
@@ -102,19 +102,19 @@ struct ContentParts<'a> {
     content: EnvelopeContent<'a>,
 }
 
-/// The findings of one rule within a group.
+/// Per-rule totals within a group.
 struct RuleFindings<'a> {
     priority: Priority,
     findings: u64,
     resources: BTreeSet<&'a str>,
 }
 
-/// Identifies the message of a notification for its receiver.
+/// Returns the key that identifies this message to the receiver.
 pub(crate) fn key(notification: &Notification) -> String {
     match &notification.content {
         Content::Finding(_) | Content::Group(_) => notification.message.to_string(),
-        // The key of a summary contains the hour. Nothing resolves a summary, so with a constant
-        // key the service would add all later summaries of the rule to its first incident.
+        // Include the hour. Summaries are never resolved, so with a constant key the service would
+        // fold all of a rule's future summaries into the first incident.
         Content::RateLimitSummary(summary) => format!(
             "rate limit {} {}",
             &rfc3339(summary.since)[..13],
@@ -128,7 +128,7 @@ pub(crate) fn render(notification: &Notification) -> String {
     as_alert(notification).to_json_with(&envelope(notification))
 }
 
-/// Returns the alert of a finding, or an alert that summarises several.
+/// Returns a finding's alert, or a synthetic alert for a group or summary.
 pub(crate) fn as_alert(notification: &Notification) -> Cow<'_, Alert> {
     match &notification.content {
         Content::Finding(finding) => Cow::Borrowed(&finding.alert),
@@ -164,7 +164,7 @@ fn incident_json(thread: &IncidentThread) -> Value {
     json!({
         "id": thread.incident.id.to_string(),
         "name": thread.incident.origin.to_string(),
-        "findings": thread.incident.findings_len(),
+        "findings": thread.incident.finding_count(),
         "reply": thread.is_reply,
     })
 }
@@ -201,15 +201,14 @@ fn summary_content(summary: &RateLimitSummary) -> ContentParts<'_> {
 
 /// Returns the parts of the document that are specific to a group of findings.
 fn group_content(group: &FindingGroup) -> ContentParts<'_> {
-    // Each finding counts as one alert, plus its duplicates. A spread is a set of findings that
-    // differ only in their resources. The group knows the duplicates only of the one example that a
-    // spread can have.
+    // Count one alert per finding, plus duplicates. Duplicate counts are only known for the example
+    // findings.
     let duplicates = group
         .spreads
         .iter()
         .filter_map(|spread| spread.example.as_ref())
         .map(|finding| finding.duplicates);
-    let alerts = group.findings_len() + duplicates.sum::<u64>();
+    let alerts = group.finding_count() + duplicates.sum::<u64>();
 
     let content = EnvelopeContent::Group {
         group: group
@@ -253,17 +252,16 @@ fn example(finding: &Finding) -> Example {
         suppressed_before: finding.suppressed_before,
         sender: sender_json(&finding.sender),
         alert: serde_json::from_str(&finding.alert.to_falco_json())
-            .expect("an alert prints as JSON"),
+            .expect("alerts serialize to valid JSON"),
     }
 }
 
-/// Returns the sender as the cluster has authenticated it. Everything else in an alert is only
-/// what the sender claims.
+/// Returns the authenticated sender. Everything else in an alert is self-reported.
 fn sender_json(sender: &Sender) -> Value {
     json!({"kind": sender.kind.name(), "name": &*sender.name})
 }
 
-/// Returns an alert that describes a group, for programs that read only the keys of Falco.
+/// Synthesizes an alert for a group, for integrations that only understand Falco's format.
 fn group_alert(group: &FindingGroup) -> Alert {
     let time = Timestamp(group.until.0.saturating_mul(1_000_000));
     let labels = group
@@ -272,12 +270,12 @@ fn group_alert(group: &FindingGroup) -> Alert {
         .map(|(name, value)| format!("{name}={value}"))
         .collect::<Vec<_>>()
         .join(" ");
-    let resources = names(group.resources().into_iter().map(|resource| &**resource));
+    let resources = join_names(group.resources().into_iter().map(|resource| &**resource));
 
-    let moment = group.until.timestamp().strftime("%H:%M:%S.%9f");
-    let findings = group.findings_len();
+    let timestamp = group.until.timestamp().strftime("%H:%M:%S.%9f");
+    let findings = group.finding_count();
     let output = format!(
-        "{moment}: {} {findings} findings ({}) {labels}{}",
+        "{timestamp}: {} {findings} findings ({}) {labels}{}",
         group.priority.name(),
         list_rules(group),
         quote_examples(group),
@@ -288,7 +286,7 @@ fn group_alert(group: &FindingGroup) -> Alert {
         rule: group.rule().into(),
         priority: group.priority,
         source: SOURCE.into(),
-        hostname: only_host_of_group(group),
+        hostname: group_hostname(group),
         output: output.into(),
         fields: vec![
             ("evt.time".into(), FieldValue::Unsigned(time.0)),
@@ -310,10 +308,9 @@ fn group_alert(group: &FindingGroup) -> Alert {
     }
 }
 
-/// Lists the rules of a group, the most severe first, each as `RULE: 3 on web-1, web-2`.
+/// Lists a group's rules, most severe first, in the form `RULE: 3 on web-1, web-2`.
 fn list_rules(group: &FindingGroup) -> String {
-    // A spread is a set of findings that differ only in their resources, and has the number of
-    // findings on each resource. A rule can have several spreads.
+    // A rule can appear in more than one `FindingSpread`.
     let mut by_rule: BTreeMap<&str, RuleFindings<'_>> = BTreeMap::new();
     for spread in &group.spreads {
         let total = by_rule.entry(&spread.rule).or_insert_with(|| RuleFindings {
@@ -326,12 +323,18 @@ fn list_rules(group: &FindingGroup) -> String {
         total.resources.extend(resources);
     }
 
-    // As in syslog, a smaller priority is more severe.
+    // As in syslog, lower values are more severe.
     let mut rules: Vec<_> = by_rule.into_iter().collect();
     rules.sort_by_key(|(_, total)| total.priority);
     let entries: Vec<String> = rules
         .into_iter()
-        .map(|(rule, total)| format!("{rule}: {} on {}", total.findings, names(total.resources)))
+        .map(|(rule, total)| {
+            format!(
+                "{rule}: {} on {}",
+                total.findings,
+                join_names(total.resources)
+            )
+        })
         .collect();
 
     let list = entries.join(", ");
@@ -341,13 +344,13 @@ fn list_rules(group: &FindingGroup) -> String {
     }
 }
 
-/// The text of a group quotes the outputs of at most this many alerts.
+/// The maximum number of alert outputs to quote for a group.
 const EXAMPLES_MAX: usize = 5;
 
-/// Returns the end of the text of a group, which quotes its first alerts.
+/// Returns a suffix that quotes the group's first few alerts.
 fn quote_examples(group: &FindingGroup) -> String {
-    // A spread is a set of findings that differ only in their resources, so one example of each is
-    // enough. The most severe spread comes first.
+    // The findings in a `FindingSpread` differ only by resource, so one example is enough.
+    // `group.spreads` is already sorted by severity.
     let examples: Vec<_> = group
         .spreads
         .iter()
@@ -362,8 +365,9 @@ fn quote_examples(group: &FindingGroup) -> String {
     }
 }
 
-/// Returns the host name if the whole group is about one resource on one host, else an empty text.
-fn only_host_of_group(group: &FindingGroup) -> Text {
+/// Returns the hostname if the group covers a single resource on a single host, or an empty string
+/// otherwise.
+fn group_hostname(group: &FindingGroup) -> Text {
     let mut hosts = group
         .spreads
         .iter()
@@ -375,27 +379,28 @@ fn only_host_of_group(group: &FindingGroup) -> Text {
     if is_one_host { first } else { "".into() }
 }
 
-/// A text names at most this many resources. The JSON document contains all of them.
-const RESOURCES_NAMED_MAX: usize = 30;
+/// The maximum number of resources to list in text. The JSON document includes all of them.
+const LISTED_RESOURCES_MAX: usize = 30;
 
-/// Joins names with commas. A long list ends with `and 12 more`.
-pub(super) fn names<'a>(resources: impl IntoIterator<Item = &'a str>) -> String {
-    let mut resources = resources.into_iter();
-    let named: Vec<&str> = resources.by_ref().take(RESOURCES_NAMED_MAX).collect();
-    let named = named.join(", ");
-    match resources.count() {
-        0 => named,
-        more => format!("{named} and {more} more"),
+/// Joins names with commas, truncating long lists with a suffix such as `and 12 more`.
+pub(super) fn join_names<'a>(names: impl IntoIterator<Item = &'a str>) -> String {
+    let mut names = names.into_iter();
+    let listed: Vec<&str> = names.by_ref().take(LISTED_RESOURCES_MAX).collect();
+    let list = listed.join(", ");
+    match names.count() {
+        0 => list,
+        more => format!("{list} and {more} more"),
     }
 }
 
-/// Returns an alert that describes a rate-limit summary. It has the rule and the priority of the
-/// alerts that exceeded the limit.
+/// Synthesizes an alert for a rate-limit summary, using the rule and priority of the rate-limited
+/// alerts.
 fn summary_alert(summary: &RateLimitSummary) -> Alert {
     let time = Timestamp(summary.until.0.saturating_mul(1_000_000));
     let hosts = summary.hosts.len();
     let text = format!(
-        "{} alerts of rule \"{}\" on {}{hosts} host{} between {} and {} exceeded the rate limit (hosts={})",
+        "{} alerts for rule \"{}\" on {}{hosts} host{} between {} and {} exceeded the rate limit \
+         (hosts={})",
         summary.alerts,
         summary.rule,
         at_least_prefix(summary),
@@ -404,15 +409,15 @@ fn summary_alert(summary: &RateLimitSummary) -> Alert {
         rfc3339(summary.until),
         top_hosts(summary),
     );
-    let moment = summary.until.timestamp().strftime("%H:%M:%S.%9f");
+    let timestamp = summary.until.timestamp().strftime("%H:%M:%S.%9f");
 
     Alert {
         time,
         rule: summary.rule.clone(),
         priority: summary.priority,
         source: SOURCE.into(),
-        hostname: only_host(summary),
-        output: format!("{moment}: {} {text}", summary.priority.name()).into(),
+        hostname: summary_hostname(summary),
+        output: format!("{timestamp}: {} {text}", summary.priority.name()).into(),
         fields: vec![
             ("evt.time".into(), FieldValue::Unsigned(time.0)),
             (
@@ -437,18 +442,18 @@ fn summary_alert(summary: &RateLimitSummary) -> Alert {
     }
 }
 
-/// A rate-limit summary names at most this many hosts.
-const HOSTS_NAMED_MAX: usize = 10;
+/// The maximum number of hosts to list in a rate-limit summary.
+const LISTED_HOSTS_MAX: usize = 10;
 
-/// Lists the hosts of a rate-limit summary with their numbers of alerts: `web-2:1200 web-1:34`.
+/// Lists a rate-limit summary's hosts and alert counts, as in `web-2:1200 web-1:34`.
 ///
-/// The list has one host of each sender before the second host of any sender, so that a sender that
-/// invents host names cannot hide other senders.
+/// Hosts are picked round-robin across senders, so one sender can't crowd out the others by
+/// spoofing hostnames.
 pub(super) fn top_hosts(summary: &RateLimitSummary) -> String {
-    // Hosts without a notification of their own come first, and then those with the most alerts.
+    // Prioritize hosts that haven't had their own notification, then sort by alert count.
     let order = |host: &HostAlerts| (host.is_notified, Reverse(host.alerts));
 
-    // The rank of a host is its position among the hosts of its sender.
+    // Rank each sender's hosts separately.
     let mut hosts: Vec<_> = summary.hosts.iter().collect();
     hosts.sort_by_key(|((sender, _), host)| (sender, order(host)));
     let by_sender = hosts.chunk_by(|((left, _), _), ((right, _), _)| left == right);
@@ -457,32 +462,33 @@ pub(super) fn top_hosts(summary: &RateLimitSummary) -> String {
         .collect();
     ranked.sort_by_key(|(rank, (_, host))| (*rank, order(host)));
 
-    let named = ranked
+    let entries = ranked
         .iter()
-        .take(HOSTS_NAMED_MAX)
+        .take(LISTED_HOSTS_MAX)
         .map(|(_, ((_, name), host))| format!("{name}:{}", host.alerts));
-    let named = named.collect::<Vec<_>>().join(" ");
+    let list = entries.collect::<Vec<_>>().join(" ");
 
-    match hosts.len().saturating_sub(HOSTS_NAMED_MAX) {
-        0 => named,
-        rest => format!("{named} and {}{rest} more", at_least_prefix(summary)),
+    match hosts.len().saturating_sub(LISTED_HOSTS_MAX) {
+        0 => list,
+        rest => format!("{list} and {}{rest} more", at_least_prefix(summary)),
     }
 }
 
-/// Returns the prefix "at least" for the number of hosts, if the summary could not track all hosts.
+/// Returns "at least " if the summary couldn't track every host.
 fn at_least_prefix(summary: &RateLimitSummary) -> &'static str {
-    if summary.alerts_of_other_hosts == 0 {
+    if summary.other_host_alerts == 0 {
         ""
     } else {
         "at least "
     }
 }
 
-/// Returns the host name if all alerts of the summary are from one host, else an empty text.
-fn only_host(summary: &RateLimitSummary) -> Text {
+/// Returns the hostname if all of the summary's alerts are from one host, or an empty string
+/// otherwise.
+fn summary_hostname(summary: &RateLimitSummary) -> Text {
     let mut names = summary.hosts.keys().map(|(_, name)| name);
     match (names.next(), names.next()) {
-        (Some(name), None) if summary.alerts_of_other_hosts == 0 => name.clone(),
+        (Some(name), None) if summary.other_host_alerts == 0 => name.clone(),
         (Some(_), _) | (None, _) => "".into(),
     }
 }
@@ -502,11 +508,8 @@ mod tests {
         expected.assert_eq(&serde_json::to_string_pretty(&document).unwrap());
     }
 
-    /// `check` compares the JSON document of a notification with the snapshot. The alert of the
-    /// example keeps the keys that it has in Falco, and all that Tiercel adds is below `tiercel`.
-    /// The example has four duplicates, which makes five alerts.
     #[test]
-    fn finding_has_the_keys_of_its_alert() {
+    fn renders_finding_as_falco_alert() {
         check(
             &examples::finding(),
             expect![[r#"
@@ -552,17 +555,15 @@ mod tests {
         );
     }
 
-    /// `check` compares the JSON document of a notification with the snapshot. A rate-limit summary
-    /// must look like an alert of Falco too, for programs that read only those keys. In the
-    /// example, 1,200 alerts from `web-2` and 34 from `web-1` have exceeded the limit.
+    /// Summaries must also work with integrations that only understand Falco's format.
     #[test]
-    fn summary_has_the_keys_of_an_alert() {
+    fn renders_summary_as_falco_alert() {
         check(
             &examples::summary(),
             expect![[r#"
             {
               "hostname": "",
-              "output": "10:33:50.250000000: Warning 1234 alerts of rule \"Read sensitive file\" on 2 hosts between 2026-11-23T10:33:20.000Z and 2026-11-23T10:33:50.250Z exceeded the rate limit (hosts=web-2:1200 web-1:34)",
+              "output": "10:33:50.250000000: Warning 1234 alerts for rule \"Read sensitive file\" on 2 hosts between 2026-11-23T10:33:20.000Z and 2026-11-23T10:33:50.250Z exceeded the rate limit (hosts=web-2:1200 web-1:34)",
               "output_fields": {
                 "evt.time": 1795430030250000000,
                 "tiercel.rate_limit.alerts": 1234,
@@ -597,10 +598,10 @@ mod tests {
         );
     }
 
-    /// The example has two findings and omits seven more. With the four duplicates of the first
-    /// finding, these nine findings have 13 alerts.
+    /// The example lists two findings and omits seven. The first has four duplicates, for a total
+    /// of 13 alerts.
     #[test]
-    fn group_has_the_keys_of_an_alert_and_contains_its_findings() {
+    fn renders_group_as_falco_alert_with_findings() {
         check(
             &examples::group(),
             expect![[r#"
@@ -679,7 +680,7 @@ mod tests {
     }
 
     #[test]
-    fn summary_names_hosts_of_all_senders() {
+    fn summary_lists_hosts_from_every_sender() {
         let Content::RateLimitSummary(mut summary) = examples::summary().content else {
             unreachable!()
         };
@@ -693,9 +694,8 @@ mod tests {
             )
         };
 
-        // One sender invents 50 hosts with about 900 alerts each. Three other senders have one host
-        // each with about 100 alerts, and `db-1` has a single alert. Only those three hosts had a
-        // notification, which is the last argument of `host`.
+        // One sender spoofs 50 hosts with about 900 alerts each. Three others each have one
+        // already-notified host with about 100 alerts, and `db-1` has a single alert.
         summary.hosts = (0..50)
             .map(|n| host("noisy", format!("invented-{n:02}"), 900 - n, false))
             .collect();
@@ -706,24 +706,23 @@ mod tests {
             .hosts
             .extend([host("db-1", "db-1".to_owned(), 1, false)]);
 
-        // `top_hosts` lists each host as `NAME:ALERTS`. The first host of every sender comes before
-        // the second invented host. Among those first hosts, the hosts without a notification come
-        // first, and within each of the two groups the hosts with more alerts.
-        let named =
+        // Every sender's first host precedes the second spoofed host. Within that first round,
+        // unnotified hosts come first, and ties are broken by alert count.
+        let expected =
             "invented-00:900 db-1:1 web-3:103 web-2:102 web-1:101 invented-01:899 invented-02:898";
         assert!(
-            top_hosts(&summary).starts_with(named),
+            top_hosts(&summary).starts_with(expected),
             "{}",
             top_hosts(&summary)
         );
 
-        // Ten of the 54 hosts are named. If there are untracked hosts too, 44 is only a lower
+        // Only 10 of the 54 hosts are listed. If some hosts are untracked, 44 is just a lower
         // bound.
         assert!(top_hosts(&summary).ends_with(" and 44 more"));
-        summary.alerts_of_other_hosts = 7;
+        summary.other_host_alerts = 7;
         assert!(top_hosts(&summary).ends_with(" and at least 44 more"));
 
-        // A summary of several hosts has no host name of its own.
-        assert_eq!(&*only_host(&summary), "");
+        // A multi-host summary has no hostname.
+        assert_eq!(&*summary_hostname(&summary), "");
     }
 }

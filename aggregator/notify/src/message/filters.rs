@@ -1,4 +1,4 @@
-//! Filters and functions of templates, besides those of Jinja.
+//! Custom template filters and functions.
 
 use std::time::{Duration, SystemTime};
 
@@ -9,12 +9,12 @@ use tiercel_state::{UnixMillis, rfc3339};
 
 use super::markup::{Markup, escape_html};
 
-/// The output fields of an alert, as a JSON object.
+/// An alert's output fields, as a JSON object.
 type Fields = serde_json::Map<String, serde_json::Value>;
 
-/// Adds all filters and functions.
-pub(super) fn add(environment: &mut Environment<'_>) {
-    // Limits for lengths.
+/// Registers all custom filters and functions.
+pub(super) fn register(environment: &mut Environment<'_>) {
+    // Truncation.
     environment.add_filter("shorten", |text: String, chars_max: usize| {
         shorten(&text, chars_max)
     });
@@ -22,7 +22,7 @@ pub(super) fn add(environment: &mut Environment<'_>) {
         shorten_bytes(&text, bytes_max)
     });
 
-    // Escapes for the formats of services.
+    // Service-specific escaping.
     environment.add_filter("escape_slack", |text: String| escape_html(&text));
     environment.add_filter("escape_html", |text: String| escape_html(&text));
     environment.add_filter("escape_markdown", |text: String| {
@@ -41,7 +41,9 @@ pub(super) fn add(environment: &mut Environment<'_>) {
     environment.add_filter("sha256", |text: String| {
         hex::encode(ring::digest::digest(&ring::digest::SHA256, text.as_bytes()))
     });
-    environment.add_filter("texts", |Serde(fields): Serde<Fields>| texts(&fields));
+    environment.add_filter("string_lists", |Serde(fields): Serde<Fields>| {
+        to_string_lists(&fields)
+    });
     environment.add_filter("color_number", |color: String| {
         u32::from_str_radix(color.trim_start_matches('#'), 16).ok()
     });
@@ -51,7 +53,7 @@ pub(super) fn add(environment: &mut Environment<'_>) {
     });
     environment.add_filter("severity", |priority: String| severity(&priority));
 
-    // Filters that compare several alerts.
+    // Filters that operate on multiple alerts.
     environment.add_filter("common", |Serde(all): Serde<Vec<Fields>>| {
         Value::from(Serde(common(all)))
     });
@@ -83,8 +85,8 @@ fn intersection(left: Fields, right: Fields) -> Fields {
         .collect()
 }
 
-/// `alert | label("k8s.ns.name")`: returns a key, an output field or the `severity` of an alert as
-/// a text. For a list of alerts, the text is empty unless all alerts have the same value.
+/// `alert | label("k8s.ns.name")`: returns an alert's top-level key, output field or `severity` as
+/// a string. Given a list of alerts, returns their common value, or an empty string if they differ.
 fn label(alerts: &serde_json::Value, name: &str) -> String {
     if let Some(alerts) = alerts.as_array() {
         let labels = alerts.iter().map(|alert| label(alert, name));
@@ -99,11 +101,11 @@ fn label(alerts: &serde_json::Value, name: &str) -> String {
 
     let value = alerts.get(name).unwrap_or(&alerts["output_fields"][name]);
     FieldValue::from_json(value, LIST_DEPTH_MAX)
-        .texts()
+        .to_strings()
         .join(",")
 }
 
-/// `shorten(100)`: limits a text to a number of characters. A shortened text ends with `…`.
+/// `shorten(100)`: truncates a string to a number of characters, including a trailing `…`.
 pub(crate) fn shorten(text: &str, chars_max: usize) -> String {
     if text.chars().count() <= chars_max {
         return text.to_owned();
@@ -112,12 +114,12 @@ pub(crate) fn shorten(text: &str, chars_max: usize) -> String {
     format!("{kept}…")
 }
 
-/// `shorten_bytes(100)`: limits the size of a text in a JSON body, for services that count bytes:
-/// `漢` has three, a line break two, and other control characters have six.
+/// `shorten_bytes(100)`: truncates a string by its JSON-encoded size, for services with byte
+/// limits. `漢` takes three bytes, a newline takes two, and most other control characters take six.
 fn shorten_bytes(text: &str, bytes_max: usize) -> String {
-    // The size of the text up to and including each character.
-    let sizes = text.chars().scan(0, |sum, letter| {
-        *sum += size_in_json(letter);
+    // The cumulative size after each character.
+    let sizes = text.chars().scan(0, |sum, c| {
+        *sum += size_in_json(c);
         Some(*sum)
     });
 
@@ -132,34 +134,34 @@ fn shorten_bytes(text: &str, bytes_max: usize) -> String {
     }
 }
 
-fn size_in_json(letter: char) -> usize {
-    match letter {
+fn size_in_json(c: char) -> usize {
+    match c {
         '"' | '\\' | '\n' | '\r' | '\t' => 2,
         '\0'..' ' => 6,
-        _ => letter.len_utf8(),
+        _ => c.len_utf8(),
     }
 }
 
-/// Escapes the value of a tag for the line protocol of InfluxDB. That protocol has no escape for a
-/// backslash, and does not allow an empty tag.
+/// Escapes a tag value for the InfluxDB line protocol, which doesn't support backslashes or empty
+/// tags.
 fn escape_tag(text: &str) -> String {
     if text.is_empty() {
         "_".to_owned()
     } else {
-        text.chars().map(escape_in_tag).collect()
+        text.chars().map(escape_tag_char).collect()
     }
 }
 
-fn escape_in_tag(letter: char) -> String {
-    match letter {
-        ',' | '=' | ' ' => format!("\\{letter}"),
+fn escape_tag_char(c: char) -> String {
+    match c {
+        ',' | '=' | ' ' => format!("\\{c}"),
         '\\' => "/".to_owned(),
-        _ if letter.is_control() => "_".to_owned(),
-        _ => letter.to_string(),
+        _ if c.is_control() => "_".to_owned(),
+        _ => c.to_string(),
     }
 }
 
-/// `format_links("{text}: {url}")`: all links in one line.
+/// `format_links("{text}: {url}")`: formats all links on a single line.
 fn format_links(links: &Value, format: &str) -> Result<String, Error> {
     let mut formatted = Vec::new();
     for link in links.try_iter()? {
@@ -170,29 +172,29 @@ fn format_links(links: &Value, format: &str) -> Result<String, Error> {
     Ok(formatted.join(" | "))
 }
 
-/// Adds an invisible character to `@all`, `@channel` and names, so that nobody is notified because
-/// of them.
+/// Inserts a zero-width space after each `@` so that `@all`, `@channel` and usernames don't ping
+/// anyone.
 fn mute_mentions(text: &str) -> String {
     text.replace('@', "@\u{200b}")
 }
 
-/// Turns a text into one word of letters, digits and `_`, so that an alert cannot add separators or
-/// wildcards to the subject or topic of a message broker.
-pub(crate) fn word(text: &str) -> String {
+/// Reduces a string to letters, digits and underscores, so that an alert can't inject separators or
+/// wildcards into a message broker subject or topic.
+pub(crate) fn slugify(text: &str) -> String {
     let words = text
-        .split(|letter: char| !letter.is_ascii_alphanumeric())
+        .split(|c: char| !c.is_ascii_alphanumeric())
         .filter(|word| !word.is_empty());
-    let word = words.collect::<Vec<_>>().join("_").to_ascii_lowercase();
-    if word.is_empty() {
+    let slug = words.collect::<Vec<_>>().join("_").to_ascii_lowercase();
+    if slug.is_empty() {
         "_".to_owned()
     } else {
-        word
+        slug
     }
 }
 
-/// `unix("ms")`: the seconds (`s`), milliseconds or nanoseconds (`ns`) of a time since 1970.
+/// `unix("ms")`: converts a timestamp to Unix time in `s`, `ms` or `ns`.
 fn unix(time: &str, unit: &str) -> Result<i64, Error> {
-    let time = parse(time)?;
+    let time = parse_timestamp(time)?;
     match unit {
         "s" => Ok(time.as_second()),
         "ms" => Ok(time.as_millisecond()),
@@ -203,22 +205,22 @@ fn unix(time: &str, unit: &str) -> Result<i64, Error> {
     }
 }
 
-/// `output_fields | texts`: a list of texts for each field, because the type of a value can differ
-/// between rules.
-fn texts(fields: &Fields) -> Value {
+/// `output_fields | string_lists`: converts each field to a list of strings, because a field's type
+/// can vary between rules.
+fn to_string_lists(fields: &Fields) -> Value {
     let values = fields
         .iter()
         .map(|(name, value)| (name.as_str(), FieldValue::from_json(value, LIST_DEPTH_MAX)));
-    let values = values.filter(|(_, value)| !value.texts().is_empty());
-    Value::from_pairs(values.map(|(name, value)| (name, Value::from(Serde(value.texts())))))
+    let values = values.filter(|(_, value)| !value.to_strings().is_empty());
+    Value::from_pairs(values.map(|(name, value)| (name, Value::from(Serde(value.to_strings())))))
 }
 
-/// `time | after("1h")`: adds a duration to a time.
+/// `time | after("1h")`: adds a duration to a timestamp.
 fn after(time: &str, duration: &str) -> Result<String, Error> {
     let tiercel_config::TimeSpan(duration) =
         tiercel_config::TimeSpan::try_from(duration.to_owned())
             .map_err(|error| invalid(error.to_string()))?;
-    let milliseconds = u64::try_from(parse(time)?.as_millisecond()).unwrap_or_default();
+    let milliseconds = u64::try_from(parse_timestamp(time)?.as_millisecond()).unwrap_or_default();
     Ok(rfc3339(
         UnixMillis(0)
             .plus(Duration::from_millis(milliseconds))
@@ -226,9 +228,9 @@ fn after(time: &str, duration: &str) -> Result<String, Error> {
     ))
 }
 
-fn parse(time: &str) -> Result<jiff::Timestamp, Error> {
+fn parse_timestamp(time: &str) -> Result<jiff::Timestamp, Error> {
     time.parse()
-        .map_err(|error| invalid(format!("`{time}` is no time: {error}")))
+        .map_err(|error| invalid(format!("invalid timestamp `{time}`: {error}")))
 }
 
 fn invalid(reason: String) -> Error {
@@ -240,7 +242,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn shortened_text_is_marked_and_keeps_whole_characters() {
+    fn shorten_adds_ellipsis_at_char_boundary() {
         assert_eq!(shorten("añb", 3), "añb");
         assert_eq!(shorten("añbc", 3), "añ…");
         assert_eq!(shorten("日本語", 2), "日…");
@@ -257,16 +259,16 @@ mod tests {
     }
 
     #[test]
-    fn word_has_no_separators_and_wildcards() {
+    fn slugify_strips_separators_and_wildcards() {
         assert_eq!(
-            word(" Write below /etc (rpm.d) > *"),
+            slugify(" Write below /etc (rpm.d) > *"),
             "write_below_etc_rpm_d"
         );
-        assert_eq!(word("日本語"), "_");
+        assert_eq!(slugify("日本語"), "_");
     }
 
     #[test]
-    fn times_are_converted() {
+    fn converts_timestamps() {
         let time = "2001-01-01T01:10:00.123456789Z";
         let converted = ["s", "ms", "ns"].map(|unit| unix(time, unit).unwrap());
         assert_eq!(
@@ -282,7 +284,7 @@ mod tests {
     }
 
     #[test]
-    fn texts_cannot_notify_people() {
+    fn neutralizes_mentions() {
         assert_eq!(
             escape_html("<!channel> & <@U1>"),
             "&lt;!channel&gt; &amp; &lt;@U1&gt;"

@@ -1,5 +1,5 @@
-//! Links in notifications: to the web UI, to the runbook of the rule, and signed links with which
-//! people acknowledge or silence an incident without a login.
+//! Notification links to the web UI and the rule's runbook, plus signed links for acknowledging or
+//! silencing an incident without logging in.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
@@ -12,50 +12,48 @@ use tiercel_state::{Content, IncidentStatus, LinkKey, Notification, Notification
 
 use super::percent_encode;
 
-/// How long signed links are valid: longer than any weekend.
-const VALID_MS: u64 = 7 * 24 * 3_600_000;
+/// Long enough to outlast any weekend.
+const LINK_TTL_MS: u64 = 7 * 24 * 3_600_000;
 
-/// Longer links are left out, because services would reject the whole message. An attacker could
-/// make a link long through the host name in an alert.
+/// Longer links are omitted because services would reject the entire message. An attacker could
+/// trigger this with a long hostname.
 const URL_CHARS_MAX: usize = 600;
 
-/// The output field with the URL of a runbook. Prometheus alerts have an annotation of this name.
+/// The output field that holds the runbook URL, named after the Prometheus annotation.
 const RUNBOOK_FIELD: &str = "runbook_url";
 
-/// The link in a thread's message also acknowledges the incidents of the same incident group that begin up to
-/// this long after the message. The thread's replies report those incidents, and the page behind
-/// the link lists them.
-const INCIDENT_GROUP_LATER_MS: u64 = 3_600_000;
+/// A thread's link also acknowledges incidents in the same group that start within this long after
+/// the message. Those incidents appear in the thread's replies and on the link's landing page.
+const INCIDENT_GROUP_WINDOW_MS: u64 = 3_600_000;
 
-/// Length of a signature.
+/// The length of an HMAC-SHA256 signature.
 const TAG_BYTES: usize = 32;
 
-/// A link with its text.
 #[derive(Debug, Clone, PartialEq, Serialize)]
 pub(crate) struct Link {
     text: &'static str,
     url: String,
 }
 
-/// The content of a signed link.
+/// The payload of a signed link.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ActionLink {
-    /// Receiver of the notification.
+    /// The receiver that the notification was sent to.
     pub receiver: Text,
     pub notification: NotificationId,
-    /// The link is rejected from this time on.
+    /// When the link expires.
     pub expires_at: UnixMillis,
-    /// What the link does.
+    /// The action to perform.
     pub action: LinkAction,
 }
 
-/// What a signed link does.
+/// An action that a signed link can perform.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum LinkAction {
-    /// Acknowledges these incidents. With more than about 15 of them the URL is too long, and the
-    /// message has no such link.
+    /// Acknowledges the given incidents. With more than about 15, the URL is too long and the link
+    /// is omitted.
     Acknowledge { incidents: Vec<AlertId> },
-    /// Acknowledges the open incidents of an incident group that had begun by this time.
+    /// Acknowledges the group's open incidents that started by `until`.
     AcknowledgeIncidentGroup {
         incident_group: IncidentGroupKey,
         until: UnixMillis,
@@ -63,16 +61,16 @@ pub enum LinkAction {
     /// Silences a rule for two hours.
     Silence {
         rule: Text,
-        /// The host; empty for all.
+        /// The host to silence, or empty for all hosts.
         hostname: Text,
-        /// The priority that the message shows.
+        /// The priority shown in the message.
         priority: Priority,
-        /// If set, the silence is only for the origin of this incident.
+        /// If set, limits the silence to this incident's origin.
         incident: Option<AlertId>,
     },
 }
 
-/// Why a signed link is rejected.
+/// An error verifying a signed link.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum LinkError {
     /// The signature does not match.
@@ -84,26 +82,27 @@ pub enum LinkError {
 }
 
 impl ActionLink {
-    /// Returns the content and its signature as the last part of a URL.
+    /// Signs the link and returns a URL-safe token.
     pub fn sign(&self, key: &LinkKey) -> String {
-        let mut token = postcard::to_stdvec(self).expect("numbers and texts can be encoded");
+        let mut token =
+            postcard::to_stdvec(self).expect("serializing integers and strings cannot fail");
         let tag = hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, &key.0), &token);
         token.extend(tag.as_ref());
         URL_SAFE_NO_PAD.encode(token)
     }
 
-    /// Returns the content of a token with a valid signature.
+    /// Decodes a token, checking its signature and expiration.
     pub fn verify(token: &str, key: &LinkKey, now: UnixMillis) -> Result<Self, LinkError> {
         let token = URL_SAFE_NO_PAD
             .decode(token)
             .map_err(|_| LinkError::Invalid)?;
-        let (content, tag) = token
+        let (payload, tag) = token
             .split_last_chunk::<TAG_BYTES>()
             .ok_or(LinkError::Invalid)?;
         let key = hmac::Key::new(hmac::HMAC_SHA256, &key.0);
-        hmac::verify(&key, content, tag).map_err(|_| LinkError::Invalid)?;
+        hmac::verify(&key, payload, tag).map_err(|_| LinkError::Invalid)?;
 
-        let link: Self = postcard::from_bytes(content).map_err(|_| LinkError::Invalid)?;
+        let link: Self = postcard::from_bytes(payload).map_err(|_| LinkError::Invalid)?;
         if now < link.expires_at {
             Ok(link)
         } else {
@@ -112,13 +111,12 @@ impl ActionLink {
     }
 }
 
-/// Returns the URL of the incident or the alert in the web UI, or that of a search for several
-/// alerts.
+/// Returns the web UI URL for the notification's incident or alert, falling back to a search.
 pub(super) fn web_ui(external_url: &str, notification: &Notification, alert: &Alert) -> String {
     let external_url = external_url.trim_end_matches('/');
 
-    // The page of an incident leads to the others of its incident group. An incident of mere notices is gone
-    // an hour or two after its last alert, while the page of its alert stays.
+    // The incident page links to the rest of its group. Notice-only incidents disappear an hour or
+    // two after their last alert, though, so link to the alert in that case.
     if let Some(thread) = &notification.incident
         && thread.incident.needs_decision()
     {
@@ -126,7 +124,7 @@ pub(super) fn web_ui(external_url: &str, notification: &Notification, alert: &Al
     }
 
     if let Content::Finding(finding) = &notification.content
-        // The history lacks watchdog alerts (sequence number 0).
+        // Watchdog alerts (sequence number 0) aren't stored in the history.
         && finding.alert_id.sequence.0 > 0
     {
         return format!("{external_url}/alerts/{}", finding.alert_id);
@@ -144,7 +142,7 @@ pub(super) fn web_ui(external_url: &str, notification: &Notification, alert: &Al
     )
 }
 
-/// Returns the links of a notification: to the web UI, to the actions, and to the runbook.
+/// Returns a notification's web UI, action and runbook links.
 pub(super) fn all(
     notification: &Notification,
     alert: &Alert,
@@ -175,7 +173,6 @@ pub(super) fn all(
         });
     }
 
-    // A service would reject the whole message because of one link that is too long.
     links.retain(|link| link.url.len() <= URL_CHARS_MAX);
     links
 }
@@ -189,7 +186,7 @@ fn signed_url(
     let link = ActionLink {
         receiver: notification.receiver.clone(),
         notification: notification.id,
-        expires_at: notification.created_at.plus_ms(VALID_MS),
+        expires_at: notification.created_at.plus_ms(LINK_TTL_MS),
         action,
     };
     format!(
@@ -199,17 +196,17 @@ fn signed_url(
     )
 }
 
-/// Whether a value is an HTTP URL without characters that could end a link in some markup.
+/// Whether `value` is an HTTP(S) URL with no characters that could break out of link markup.
 fn is_web_url(value: &FieldValue) -> bool {
     let FieldValue::Text(url) = value else {
         return false;
     };
-    let is_harmless = |byte: u8| byte.is_ascii_graphic() && !b"\"'<>|()[]\\`".contains(&byte);
+    let is_safe = |byte: u8| byte.is_ascii_graphic() && !b"\"'<>|()[]\\`".contains(&byte);
 
-    (url.starts_with("https://") || url.starts_with("http://")) && url.bytes().all(is_harmless)
+    (url.starts_with("https://") || url.starts_with("http://")) && url.bytes().all(is_safe)
 }
 
-/// Returns the actions that a notification offers, each with the text of its link.
+/// Returns a notification's available actions and their link text.
 fn actions(notification: &Notification, alert: &Alert) -> Vec<(&'static str, LinkAction)> {
     let mut actions = Vec::new();
     let incidents = match &notification.content {
@@ -222,11 +219,11 @@ fn actions(notification: &Notification, alert: &Alert) -> Vec<(&'static str, Lin
 
     if status == IncidentStatus::Open && !incidents.is_empty() {
         let acknowledge = match &notification.incident {
-            // Later incidents of the same incident group are reported as replies in this thread, so the link
-            // acknowledges the incident group instead of a fixed list of incidents.
+            // Later incidents in the same incident group are reported as replies in this thread, so
+            // the link acknowledges the whole group instead of a fixed list of incidents.
             Some(thread) => LinkAction::AcknowledgeIncidentGroup {
                 incident_group: thread.incident_group,
-                until: notification.created_at.plus_ms(INCIDENT_GROUP_LATER_MS),
+                until: notification.created_at.plus_ms(INCIDENT_GROUP_WINDOW_MS),
             },
             None => LinkAction::Acknowledge { incidents },
         };
@@ -234,7 +231,7 @@ fn actions(notification: &Notification, alert: &Alert) -> Vec<(&'static str, Lin
     }
 
     // A silence applies to one rule. If a group has several rules, `alert.rule` is a placeholder
-    // that equals none of them, and no silence is offered.
+    // that doesn't match any of them, so no silence is offered.
     let has_one_rule = match &notification.content {
         Content::Group(group) => group.spreads.iter().any(|spread| spread.rule == alert.rule),
         Content::Finding(_) | Content::RateLimitSummary(_) => true,
@@ -246,7 +243,7 @@ fn actions(notification: &Notification, alert: &Alert) -> Vec<(&'static str, Lin
             priority: alert.priority,
             incident: only_incident,
         };
-        actions.push(("Silence for 2 h", silence));
+        actions.push(("Silence for 2h", silence));
     }
 
     actions
@@ -258,7 +255,7 @@ mod tests {
     use crate::examples;
 
     #[test]
-    fn only_the_cluster_can_sign_links_and_they_expire() {
+    fn rejects_forged_and_expired_links() {
         let key = LinkKey([7; 32]);
         let notification = Notification {
             link_key: Some(key.clone()),
@@ -271,11 +268,10 @@ mod tests {
         );
         assert_eq!(
             links.iter().map(|link| link.text).collect::<Vec<_>>(),
-            ["Open", "Acknowledge", "Silence for 2 h"]
+            ["Open", "Acknowledge", "Silence for 2h"]
         );
 
-        // The token of the link "Acknowledge" is valid, and names the notification and the incident.
-        // The example is notification 7 for the receiver `pager`.
+        // The Acknowledge link has a valid token that identifies the notification and incident.
         let token = links[1]
             .url
             .strip_prefix("https://ui/base/actions/")
@@ -286,13 +282,13 @@ mod tests {
             ("pager", NotificationId(7))
         );
         let Content::Finding(finding) = &notification.content else {
-            unreachable!("it is a finding")
+            unreachable!("the example is a finding")
         };
         let incidents = vec![finding.incident.unwrap()];
         assert_eq!(link.action, LinkAction::Acknowledge { incidents });
 
-        // The token is rejected after it has expired, and with the key of another cluster.
-        let later = notification.created_at.plus_ms(VALID_MS);
+        // Verification fails after expiration, or with another cluster's key.
+        let later = notification.created_at.plus_ms(LINK_TTL_MS);
         assert_eq!(
             ActionLink::verify(token, &key, later),
             Err(LinkError::Expired)
@@ -302,7 +298,7 @@ mod tests {
             Err(LinkError::Invalid)
         );
 
-        // A token that was changed or invented is rejected.
+        // Tampered and forged tokens are rejected.
         for forged in [
             format!("A{token}"),
             token.replacen(char::is_lowercase, "A", 1),
@@ -317,7 +313,7 @@ mod tests {
     }
 
     #[test]
-    fn runbook_is_a_link_only_if_it_is_a_url() {
+    fn runbook_link_requires_safe_url() {
         let links = |url: &str| {
             let fields = vec![(RUNBOOK_FIELD.into(), FieldValue::Text(url.into()))];
             let alert = Alert {

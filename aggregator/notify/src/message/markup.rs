@@ -1,5 +1,5 @@
-//! The formats in which services read texts. Whoever triggers an alert chooses its values, which
-//! must never become markup.
+//! Escaping for the markup formats that services use. Alert values are attacker-controlled and must
+//! never be interpreted as markup.
 
 use schemars::JsonSchema;
 use serde::Deserialize;
@@ -12,12 +12,12 @@ pub(crate) enum Markup {
     #[default]
     Plain,
     Markdown,
-    /// Also for Slack, whose links and mentions are in angle brackets.
+    /// HTML. Also use this for Slack, which encloses links and mentions in angle brackets.
     Html,
 }
 
 impl Markup {
-    /// Returns a text that the service shows as `text`.
+    /// Escapes `text` so that the service displays it literally.
     pub(crate) fn escape(self, text: &str) -> String {
         match self {
             Self::Plain => text.to_owned(),
@@ -26,7 +26,7 @@ impl Markup {
         }
     }
 
-    /// Escapes all texts in a value.
+    /// Recursively escapes every string in `value`.
     pub(crate) fn escape_all(self, value: &mut Value) {
         match value {
             Value::String(text) => *text = self.escape(text),
@@ -37,30 +37,30 @@ impl Markup {
     }
 }
 
-/// Escapes the characters that begin markup in HTML, and links and mentions in Slack.
+/// Escapes HTML special characters, which also neutralizes Slack links and mentions.
 pub fn escape_html(text: &str) -> String {
     text.replace('&', "&amp;")
         .replace('<', "&lt;")
         .replace('>', "&gt;")
 }
 
-/// Escapes only what CommonMark and its common extensions can take for markup, because previews
-/// show the backslashes.
+/// Escapes markup for CommonMark and its common extensions. Escaping is kept to a minimum because
+/// message previews show the backslashes.
 pub fn escape_markdown(text: &str) -> String {
     let mut escaped = String::with_capacity(text.len());
     let mut line_start = 0;
     let mut has_only_digits = true;
-    for (index, letter) in text.char_indices() {
+    for (index, c) in text.char_indices() {
         let line_so_far = &text[line_start..index];
-        let is_markup = match letter {
+        let is_markup = match c {
             '\\' | '`' | '*' | '_' | '~' | '[' | ']' | '<' | '>' | '#' | '|' | '&' | '{' | '$' => {
                 true
             }
-            // At the start of a line, these characters make lists, horizontal rules and headings.
+            // At the start of a line, these characters create lists, horizontal rules and headings.
             '-' | '+' | '=' => line_so_far.is_empty(),
             // A colon starts a definition at the start of a line, and a link in `https://`.
             ':' => line_so_far.is_empty() || text[index..].starts_with("://"),
-            // `1.` or `1)` at the start of a line makes a numbered list.
+            // `1.` or `1)` at the start of a line creates a numbered list.
             '.' | ')' if !line_so_far.is_empty() && has_only_digits => true,
             // Some services turn `www.` addresses into links.
             '.' => line_so_far.ends_with("www"),
@@ -70,15 +70,15 @@ pub fn escape_markdown(text: &str) -> String {
             escaped.push('\\');
         }
 
-        // An indented line would be shown as code, so its first space becomes a no-break space.
-        escaped.push(if line_so_far.is_empty() && matches!(letter, ' ' | '\t') {
+        // An indented line would render as code, so start it with a nonbreaking space instead.
+        escaped.push(if line_so_far.is_empty() && matches!(c, ' ' | '\t') {
             '\u{a0}'
         } else {
-            letter
+            c
         });
 
-        has_only_digits &= letter.is_ascii_digit();
-        if matches!(letter, '\n' | '\r') {
+        has_only_digits &= c.is_ascii_digit();
+        if matches!(c, '\n' | '\r') {
             line_start = index + 1;
             has_only_digits = true;
         }

@@ -1,4 +1,5 @@
-//! What a notification says: the JSON document for programs, and title, text and fields for people.
+//! Notification content: a JSON document for integrations, and a human-readable title, text and
+//! fields.
 
 pub(crate) mod document;
 mod filters;
@@ -14,7 +15,7 @@ use tiercel_alert::{Alert, Priority, Text};
 use tiercel_state::{ArchiveAlert, Content, Notification, NotificationEvent};
 use uuid::Uuid;
 
-pub(crate) use filters::{shorten, word};
+pub(crate) use filters::{shorten, slugify};
 use links::Link;
 pub(crate) use markup::Markup;
 pub use markup::{escape_html, escape_markdown};
@@ -23,50 +24,50 @@ pub(crate) use template::Warning;
 pub use template::{AlertTemplate, TemplateError};
 pub(crate) use template::{Globals, MessageTemplates, Template, UNUSED, output_fields};
 
-/// Values above this length get a row of their own.
+/// Values longer than this get their own row.
 const SHORT_CHARS_MAX: usize = 40;
 
-/// Limit for the advice, which an agent reports.
+/// The maximum length of agent-supplied advice.
 const ADVICE_CHARS_MAX: usize = 300;
 
-/// A notification for people. These are also the variables of templates, together with the keys of
-/// the JSON document.
+/// A human-readable notification. Its fields are available as template variables, along with the
+/// JSON document's keys.
 #[derive(Debug, Clone, PartialEq, Serialize)]
 pub(crate) struct Message {
-    /// One line: priority, rule, place and number of alerts.
+    /// A single line with the priority, rule, location and alert count.
     pub(crate) title: String,
-    /// The title without the number of alerts. A reply repeats the subject of the first message.
+    /// The title without the alert count. Replies reuse the first message's subject.
     subject: String,
-    /// Who did what, where and when; for several findings, a line for each.
+    /// Who did what, where and when, with one line per finding.
     summary: String,
-    /// `What to do: ...` from the description of the rule; empty if it has none.
+    /// `What to do: ...`, taken from the rule's description. May be empty.
     advice: String,
-    /// The output of the rule.
+    /// The rule's output.
     pub(crate) text: String,
     /// Rule, priority, source, host, tags, sender and the output fields.
     pub(crate) fields: Vec<Field>,
-    /// A key that all notifications of a finding or group share, so that services can connect them.
+    /// A key shared by all notifications for a finding or group, so that services can correlate
+    /// them.
     pub(crate) key: String,
-    /// Colour of the priority, such as `#d73a49`.
+    /// The priority color, such as `#d73a49`.
     pub(crate) color: &'static str,
-    /// URL of the alerts in the web UI, if `external_url` is configured.
+    /// A link to the alerts in the web UI, if `external_url` is configured.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) link: Option<String>,
-    /// All links, each with `text` and `url`: to the web UI, to acknowledge and silence the
-    /// finding, and to the runbook.
+    /// The web UI, acknowledge, silence and runbook links, each with a `text` and `url`.
     links: Vec<Link>,
-    /// `alert`, or what has changed since the last alert: `open`, `acknowledged`, `resolved` or `expired`.
+    /// Either `alert` or a status change: `open`, `acknowledged`, `resolved` or `expired`.
     event: &'static str,
     /// Who acknowledged or resolved the incident.
     status: Option<String>,
-    /// Values from the service's response to the earlier message, if this message updates that one.
+    /// For an update, values from the service's response to the original message.
     reference: serde_json::Value,
-    /// Values from the service's response to the first message of the thread, if this is a reply.
+    /// For a reply, values from the service's response to the thread's first message.
     thread: serde_json::Value,
     external_url: Option<String>,
     /// The whole JSON document as one variable.
     alert: serde_json::Value,
-    /// The documents of the findings of a group, one for each resource; otherwise only `alert`.
+    /// For a group, one document per finding and resource. Otherwise, just `alert`.
     alerts: Vec<serde_json::Value>,
     #[serde(flatten)]
     document: serde_json::Value,
@@ -75,10 +76,10 @@ pub(crate) struct Message {
 #[derive(Debug, Clone, PartialEq, Serialize)]
 pub(crate) struct Field {
     name: String,
-    /// The unescaped name, for parts of a message that the service does not read as markup.
+    /// The unescaped name, for contexts that the service doesn't parse as markup.
     key: String,
     value: String,
-    /// Two short fields fit in one row.
+    /// Whether the value is short enough to share a row with another field.
     short: bool,
 }
 
@@ -89,8 +90,8 @@ impl Message {
         let document = parse(&document::render(notification));
         let subject = wording::title(notification, &alert);
 
-        // A reply in the thread of an incident can cover several findings. Its title names one of
-        // them, the headline, which also supplies the text and the fields.
+        // A reply in an incident thread can cover multiple findings. The headline finding supplies
+        // the title, text and fields.
         let headline = match (&notification.content, &notification.incident) {
             (Content::Group(group), Some(_)) => {
                 wording::headline(group).and_then(|spread| spread.example.as_ref())
@@ -114,7 +115,7 @@ impl Message {
             color: color(alert.priority),
             link: external_url.map(|url| links::web_ui(url, notification, &alert)),
             links: links::all(notification, &alert, external_url),
-            event: event(&notification.event),
+            event: event_name(&notification.event),
             status: status(&notification.event),
             reference: response_values(notification.reference.as_ref()),
             thread: response_values(notification.thread.as_ref()),
@@ -125,21 +126,21 @@ impl Message {
         }
     }
 
-    /// Escapes the texts for people, and the values that whoever triggers an alert chooses. `alert`
-    /// and `alerts` stay as they are.
+    /// Escapes human-readable text and attacker-controlled values. `alert` and `alerts` are left
+    /// unescaped.
     fn escape(&mut self, markup: Markup) {
         let fields = self
             .fields
             .iter_mut()
             .flat_map(|field| [&mut field.name, &mut field.value]);
-        let texts = [
+        let strings = [
             &mut self.title,
             &mut self.subject,
             &mut self.summary,
             &mut self.advice,
             &mut self.text,
         ];
-        for text in fields.chain(texts).chain(&mut self.status) {
+        for text in fields.chain(strings).chain(&mut self.status) {
             *text = markup.escape(text);
         }
 
@@ -155,11 +156,11 @@ impl Message {
 }
 
 pub(crate) fn parse(document: &str) -> serde_json::Value {
-    serde_json::from_str(document).expect("the document is JSON")
+    serde_json::from_str(document).expect("the document is valid JSON")
 }
 
-/// Returns the variable `alerts`: for a group, a document for each rule and resource; for other
-/// notifications, only their own document.
+/// Builds the `alerts` variable: one document per rule and resource for a group, or just `document`
+/// otherwise.
 fn alerts(document: &serde_json::Value) -> Vec<serde_json::Value> {
     let envelope = &document["tiercel"];
 
@@ -174,7 +175,7 @@ fn alerts(document: &serde_json::Value) -> Vec<serde_json::Value> {
                 });
                 alerts.push(alert);
             } else {
-                alerts.push(substitute_alert(envelope, spread, resource));
+                alerts.push(synthesize_alert(envelope, spread, resource));
             }
         }
     }
@@ -186,19 +187,18 @@ fn alerts(document: &serde_json::Value) -> Vec<serde_json::Value> {
     }
 }
 
-/// Builds a document for a finding of a group whose alert is not in the notification.
+/// Synthesizes a document for a grouped finding whose alert isn't in the notification.
 ///
-/// A group contains one example alert for each `spread`, which is a set of findings that differ
-/// only in their resources. For the other resources it has only the rule and the labels of the
-/// group.
-fn substitute_alert(
+/// Findings that differ only by resource (a `FindingSpread`) share one example alert. For the other
+/// resources, only the rule and the group labels are available.
+fn synthesize_alert(
     envelope: &serde_json::Value,
     spread: &serde_json::Value,
     resource: &serde_json::Value,
 ) -> serde_json::Value {
     let example = &spread["alert"];
 
-    // Custom fields, which have no dot in their names, are the same in all findings of a spread.
+    // Custom fields (names without a dot) are the same for all of these findings.
     let example_fields = example["output_fields"].as_object().into_iter().flatten();
     let custom_fields = example_fields.filter(|(name, _)| !name.contains('.'));
     let labels = envelope["group"].as_object().into_iter().flatten();
@@ -210,8 +210,7 @@ fn substitute_alert(
     let rule = spread["rule"].as_str().unwrap_or_default();
     let output = format!("{rule} on {}", resource.as_str().unwrap_or_default());
 
-    // The real fingerprint is not in the document, so a stable one is derived from the rule and the
-    // resource.
+    // The real fingerprint isn't available, so derive a stable one from the rule and resource.
     let fingerprint = Uuid::new_v5(&Uuid::nil(), output.as_bytes())
         .simple()
         .to_string();
@@ -228,8 +227,8 @@ fn substitute_alert(
     })
 }
 
-/// Returns the end of the title, such as ` (5 alerts)`. It is empty for a single alert, and for a
-/// reply, whose title already counts the findings.
+/// Returns a title suffix such as ` (5 alerts)`. It's empty for single alerts and for replies,
+/// whose titles already include a finding count.
 fn count_suffix(notification: &Notification, document: &serde_json::Value) -> String {
     let is_reply = notification
         .incident
@@ -243,14 +242,13 @@ fn count_suffix(notification: &Notification, document: &serde_json::Value) -> St
         .unwrap_or_default()
 }
 
-/// Returns the table of a message: the keys of the alert, and then its output fields with a value.
+/// Builds the field table from the alert's properties and its nonempty output fields.
 fn fields(alert: &Alert, document: &serde_json::Value) -> Vec<Field> {
     let sender = &document["tiercel"]["sender"];
     let [kind, name] = ["kind", "name"].map(|key| sender[key].as_str().unwrap_or_default());
 
-    // Most alerts are from the agent of their own node, which needs no mention. An internal alert
-    // always shows its sender: it may be from the cluster, or only pretend to be. An empty value is
-    // left out of the table below.
+    // Omit the sender in the common case where it's the host's own agent. Always show it for
+    // internal alerts, which could be impersonating the cluster.
     let is_sender_obvious =
         kind == "agent" && name == &*alert.hostname && &*alert.source != "internal";
     let sender = if is_sender_obvious {
@@ -286,7 +284,7 @@ fn fields(alert: &Alert, document: &serde_json::Value) -> Vec<Field> {
         .collect()
 }
 
-/// Returns the colour that falcosidekick uses for a priority.
+/// Returns falcosidekick's color for a priority.
 fn color(priority: Priority) -> &'static str {
     match priority {
         Priority::Emergency | Priority::Error => "#e20b0b",
@@ -298,8 +296,8 @@ fn color(priority: Priority) -> &'static str {
     }
 }
 
-/// Returns the name of an event for templates and presets.
-pub(crate) fn event(event: &NotificationEvent) -> &'static str {
+/// Returns the event name used in templates and presets.
+pub(crate) fn event_name(event: &NotificationEvent) -> &'static str {
     match event {
         NotificationEvent::Alert => "alert",
         NotificationEvent::Open => "open",
@@ -309,8 +307,8 @@ pub(crate) fn event(event: &NotificationEvent) -> &'static str {
     }
 }
 
-/// Parses the JSON that identifies an earlier message at the service, such as its ID. Returns null
-/// if there is none.
+/// Parses the service's JSON reference to an earlier message, such as its ID. Returns null if there
+/// isn't one.
 fn response_values(reference: Option<&Text>) -> serde_json::Value {
     reference
         .and_then(|reference| serde_json::from_str(reference).ok())
@@ -320,7 +318,7 @@ fn response_values(reference: Option<&Text>) -> serde_json::Value {
 fn status(event: &NotificationEvent) -> Option<String> {
     let (status, by, note) = match event {
         NotificationEvent::Alert | NotificationEvent::Open => return None,
-        NotificationEvent::Expired => return Some("Expired without a decision".to_owned()),
+        NotificationEvent::Expired => return Some("Expired without triage".to_owned()),
         NotificationEvent::Acknowledged { by, note } => ("Acknowledged", by, note),
         NotificationEvent::Resolved { by, note } => ("Resolved", by, note),
     };
@@ -328,7 +326,7 @@ fn status(event: &NotificationEvent) -> Option<String> {
     Some(format!("{status} by {by}{separator}{note}"))
 }
 
-/// Encodes everything but the unreserved characters of RFC 3986.
+/// Percent-encodes everything except RFC 3986 unreserved characters.
 pub(crate) fn percent_encode(text: &str) -> String {
     const RESERVED: &AsciiSet = &NON_ALPHANUMERIC
         .remove(b'-')
@@ -338,7 +336,7 @@ pub(crate) fn percent_encode(text: &str) -> String {
     utf8_percent_encode(text, RESERVED).to_string()
 }
 
-/// Alerts for an archive, as the variable of a template.
+/// The template context for an archive batch.
 #[derive(Debug, Serialize)]
 pub(crate) struct Alerts {
     alerts: Vec<serde_json::Value>,
@@ -359,13 +357,9 @@ mod tests {
     use super::*;
     use crate::examples;
 
-    /// All three examples are about the warning "Read sensitive file". The finding has 5 alerts on
-    /// `web-1`, the group has 13 alerts and names two resources, and the summary has 1,234 alerts.
     #[test]
     fn message_describes_findings_groups_and_summaries() {
-        // A finding has the fields that have a value (`k8s.ns.name` has none), and links to its
-        // alert. Each field is compared as its name, its value, and whether it is short enough to
-        // share a row.
+        // A finding links to its alert and omits empty fields, such as `k8s.ns.name`.
         let message = Message::new(&examples::finding(), Some("https://tiercel.example/"));
         assert_eq!(
             message.title,
@@ -389,14 +383,14 @@ mod tests {
         let link = "https://tiercel.example/alerts/5Dw8mHX2wYZfADG6WaEB0l-3-1-42";
         assert_eq!(message.link.as_deref(), Some(link));
 
-        // The link keeps the path of the external URL.
-        let below_a_path =
+        // Links preserve the external URL's path prefix.
+        let prefixed_link =
             Message::new(&examples::finding(), Some("https://proxy.example/tiercel"))
                 .link
                 .unwrap();
         assert!(
-            below_a_path.starts_with("https://proxy.example/tiercel/alerts/"),
-            "{below_a_path}"
+            prefixed_link.starts_with("https://proxy.example/tiercel/alerts/"),
+            "{prefixed_link}"
         );
 
         // A rate-limit summary links to a search for its rule.
@@ -408,7 +402,8 @@ mod tests {
             Some(search)
         );
 
-        // The titles of a group and of a summary count the alerts. Without a URL there is no link.
+        // Group and summary titles include the alert count. There is no link without an external
+        // URL.
         let group = Message::new(&examples::group(), None);
         assert_eq!(
             (&*group.title, group.link),
@@ -424,10 +419,7 @@ mod tests {
     }
 
     #[test]
-    fn sender_is_shown_unless_it_is_the_agent_of_the_node() {
-        // Renders the example finding with a sender of this kind and name, and with this source of
-        // the alert. `expected` is the value of the field `sender` in the message, if it has that
-        // field.
+    fn shows_sender_unless_it_is_the_local_agent() {
         let check = |kind: SenderKind, name: &str, source: &str, expected: Option<&str>| {
             let mut notification = examples::finding();
             let Content::Finding(finding) = &mut notification.content else {
@@ -451,7 +443,7 @@ mod tests {
             assert_eq!(sender, expected);
         };
 
-        // The alert is from the host `web-1`, so only the agent of that name is not shown.
+        // The alert is from `web-1`, so only that agent is omitted.
         check(SenderKind::Agent, "web-1", "syscall", None);
         check(
             SenderKind::Agent,
@@ -466,7 +458,7 @@ mod tests {
             Some("http_input 10.0.0.5"),
         );
 
-        // An alert with the source `internal` always shows its sender.
+        // Internal alerts always show their sender.
         check(SenderKind::Agent, "web-1", "internal", Some("agent web-1"));
         check(SenderKind::Cluster, "", "internal", Some("cluster"));
     }

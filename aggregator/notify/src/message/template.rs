@@ -1,8 +1,7 @@
-//! Templates for texts and JSON bodies, in the syntax of Jinja.
+//! Jinja templates for text and JSON bodies.
 //!
-//! The variables are those of [`Message`]. In a JSON body, `{{ text }}` prints a value with quotes
-//! and escapes, so that the body is always valid JSON. `filters` has the filters besides those of
-//! Jinja.
+//! [`Message`] defines the variables. In a JSON body, `{{ text }}` is automatically quoted and
+//! escaped so that the output is valid JSON. See `filters` for the custom filters.
 
 use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
@@ -21,12 +20,11 @@ use tracing::warn;
 use super::{Alerts, Markup, Message, filters};
 use crate::examples;
 
-/// The limit for the instructions that one rendering executes. A body with a thousand fields needs
-/// about ten thousand.
+/// The instruction budget for a single render. A body with 1,000 fields uses about 10,000.
 const FUEL: u64 = 1_000_000;
 
-// The name of a template selects how its values are escaped: see `print_value`. For the names with
-// an extension, minijinja chooses the escapes.
+// A template's name determines how its values are escaped (see `print_value`). Names with a file
+// extension use minijinja's auto-escaping.
 const TEXT: &str = "text.txt";
 const JSON: &str = "body.json";
 #[cfg(feature = "smtp")]
@@ -35,21 +33,21 @@ const SUBJECT: &str = "subject";
 const MARKDOWN_TEXT: &str = "markdown";
 const HTML_TEXT: &str = "markup";
 
-/// The error message for an option, such as `title`, whose value the template `body` never prints.
-pub(crate) const UNUSED: &str = "has no effect, because `body` does not use it";
+/// The error for an option, such as `title`, that the `body` template never references.
+pub(crate) const UNUSED: &str = "has no effect because `body` does not use it";
 
-/// Why a template cannot be compiled or rendered, or why its output is unusable.
+/// An error compiling or rendering a template, or validating its output.
 #[derive(Debug, thiserror::Error)]
 pub enum TemplateError {
     #[error("{0}")]
     Jinja(minijinja::Error),
     #[error("unknown variable `{name}`; {hint}")]
     UnknownVariable { name: String, hint: String },
-    #[error("not valid JSON: {0}")]
+    #[error("invalid JSON: {0}")]
     InvalidJson(serde_json::Error),
-    #[error("expected a name without spaces and wildcards, found `{0}`")]
+    #[error("expected a name without spaces or wildcards, found `{0}`")]
     InvalidSubject(String),
-    #[error("`{0}` is no relative URL")]
+    #[error("invalid relative URL `{0}`")]
     InvalidUrl(String),
 }
 
@@ -61,8 +59,8 @@ pub(crate) struct Template {
     warning: Warning,
 }
 
-/// The last problem that did not prevent a message, such as a failed template for its title. It is
-/// kept until the health check takes it. Clones share the value.
+/// The latest nonfatal error, such as a failed title template, held until the health check takes
+/// it. Clones share the same value.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Warning(Arc<Mutex<Option<String>>>);
 
@@ -75,14 +73,14 @@ impl Warning {
         self.0.lock().take()
     }
 
-    /// Returns the text of a rendered template. If rendering failed, the error becomes the warning.
-    fn keep_error(&self, name: &str, rendered: Result<String, TemplateError>) -> Option<String> {
+    /// Converts a render result to an `Option`, recording any error as the warning.
+    fn ok_or_warn(&self, name: &str, rendered: Result<String, TemplateError>) -> Option<String> {
         match rendered {
             Ok(text) => Some(text),
             Err(error) => {
                 warn!(name, %error, "failed to render template");
                 self.set(format!(
-                    "the template for `{name}` has failed, and was not used: {error}"
+                    "skipped the `{name}` template because it failed to render: {error}"
                 ));
                 None
             }
@@ -90,12 +88,12 @@ impl Warning {
     }
 }
 
-/// What the templates of a preset have besides their variables.
+/// The globals and filters available to a preset's templates.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Globals {
-    /// The variable `options`.
+    /// The `options` variable.
     pub(crate) options: BTreeMap<String, String>,
-    /// Filters such as `alert | labels`: each renders its templates for an alert, and leaves out
+    /// Filters such as `alert | labels`. Each renders a set of templates for an alert and omits
     /// empty results.
     pub(crate) mappings: BTreeMap<&'static str, Arc<BTreeMap<String, Template>>>,
 }
@@ -106,8 +104,7 @@ impl Template {
         Self::compile(TEXT, source, &Globals::default(), &example_messages())
     }
 
-    /// Compiles a template whose own text is markup. The values that it prints are escaped, unless
-    /// they are marked `safe`.
+    /// Compiles a markup template. Interpolated values are escaped unless marked `safe`.
     pub(crate) fn markup(source: &str, markup: Markup) -> Result<Self, TemplateError> {
         let name = match markup {
             Markup::Plain => TEXT,
@@ -117,7 +114,7 @@ impl Template {
         Self::compile(name, source, &Globals::default(), &example_messages())
     }
 
-    /// Compiles a template for plain text that has only the variable `options`.
+    /// Compiles a plain text template whose only variable is `options`.
     pub(crate) fn options(source: &str, globals: &Globals) -> Result<Self, TemplateError> {
         Self::compile::<()>(TEXT, source, globals, &[])
     }
@@ -133,8 +130,8 @@ impl Template {
         Self::compile(JSON, source, globals, &example_messages())
     }
 
-    /// Compiles a template for a body with several alerts: plain text, or one or several JSON
-    /// values.
+    /// Compiles a template for a batch of alerts. The output is either plain text or a sequence of
+    /// JSON values.
     pub(crate) fn archive(
         source: &str,
         globals: &Globals,
@@ -145,7 +142,7 @@ impl Template {
         Self::compile(name, source, globals, &[alerts])
     }
 
-    /// Compiles a template for a JSON body with one archived alert, whose keys are the variables.
+    /// Compiles a JSON template for a single archived alert. The alert's keys are the variables.
     pub(crate) fn archive_one(source: &str, globals: &Globals) -> Result<Self, TemplateError> {
         Self::compile(
             JSON,
@@ -155,18 +152,18 @@ impl Template {
         )
     }
 
-    /// Compiles a template that extracts the error message from the response of a service. Its
-    /// variables are `response` (the parsed JSON) and `text` (the raw body).
+    /// Compiles a template that extracts an error message from a service's response. Its variables
+    /// are `response` (the parsed JSON) and `text` (the raw body).
     pub(crate) fn response(source: &str) -> Result<Self, TemplateError> {
         let mut template = Self::options(source, &Globals::default())?;
-        // Missing keys render as empty text, which means that the response reports no error.
+        // Missing keys render as an empty string, which means no error.
         template
             .environment
             .set_undefined_behavior(UndefinedBehavior::Chainable);
         Ok(template)
     }
 
-    /// Compiles a template for plain text about an archived alert.
+    /// Compiles a plain text template for an archived alert.
     pub(crate) fn alert(source: &str) -> Result<Self, TemplateError> {
         Self::compile(
             TEXT,
@@ -176,8 +173,8 @@ impl Template {
         )
     }
 
-    /// Compiles a template for the subject, topic or routing key of an archived alert. Each value
-    /// is printed as one word, as by falcosidekick: `Terminal shell in container` as
+    /// Compiles a template for an archived alert's subject, topic or routing key. As in
+    /// falcosidekick, values are slugified: `Terminal shell in container` becomes
     /// `terminal_shell_in_container`.
     #[cfg(feature = "brokers")]
     pub(crate) fn subject(source: &str) -> Result<Self, TemplateError> {
@@ -185,8 +182,7 @@ impl Template {
         let template = Self::compile(SUBJECT, source, &Globals::default(), &alerts)?;
 
         let subject = template.render(&alerts[0])?;
-        if subject.is_empty()
-            || subject.contains(|letter: char| letter.is_whitespace() || "*>+#".contains(letter))
+        if subject.is_empty() || subject.contains(|c: char| c.is_whitespace() || "*>+#".contains(c))
         {
             return Err(TemplateError::InvalidSubject(subject));
         }
@@ -194,8 +190,8 @@ impl Template {
         Ok(template)
     }
 
-    /// Compiles a template and renders the examples with it. This finds misspelt variables and
-    /// filters, and bodies that are not JSON, when the configuration is read.
+    /// Compiles a template and test-renders `examples`, so that misspelled variables, unknown
+    /// filters and invalid JSON are caught when the configuration is loaded.
     fn compile<E: Serialize>(
         name: &'static str,
         source: &str,
@@ -205,12 +201,12 @@ impl Template {
         let mut environment = Environment::new();
         environment.set_fuel(Some(FUEL));
         environment.set_formatter(print_value);
-        filters::add(&mut environment);
+        filters::register(&mut environment);
         environment.add_global("options", Serde(&globals.options));
 
         let warning = Warning::default();
-        // Each mapping, such as `labels`, becomes a filter that renders its templates for an alert.
-        // These filters share `warning` with the template, and report their failures there.
+        // Register each mapping, such as `labels`, as a filter. These filters report failures
+        // through the template's `warning`.
         for (name, templates) in globals.mappings.clone() {
             let warning = warning.clone();
             environment.add_filter(name, move |Serde(alert)| {
@@ -243,9 +239,10 @@ impl Template {
             .unwrap_or_default()
     }
 
-    /// Fails, with a hint, if the template uses a variable that is neither in `example` nor global.
+    /// Checks that every variable is either global or defined in `example`, and suggests a fix if
+    /// not.
     fn check_variables(&self, example: &impl Serialize) -> Result<(), TemplateError> {
-        let example = serde_json::to_value(example).expect("an example has only text keys");
+        let example = serde_json::to_value(example).expect("examples have only string keys");
         let known: Vec<&str> = example
             .as_object()
             .into_iter()
@@ -294,25 +291,25 @@ impl Template {
         Ok(text)
     }
 
-    /// Renders an optional part of a message. A failure only sets the warning, which calls the
-    /// template by `name`, its key in the configuration.
+    /// Renders an optional part of a message. On failure, records a warning that refers to the
+    /// template by its configuration key, `name`.
     pub(crate) fn render_or_warn(&self, name: &str, variables: &impl Serialize) -> Option<String> {
-        self.warning.keep_error(name, self.render(variables))
+        self.warning.ok_or_warn(name, self.render(variables))
     }
 
-    /// Returns and clears the last error of this template or of one of its labels.
+    /// Takes the latest error from this template or its labels.
     pub(crate) fn take_warning(&self) -> Option<String> {
         self.warning.take()
     }
 }
 
-/// Prints the value of a `{{ ... }}`, with the escapes that the name of the template selects.
+/// Prints a `{{ ... }}` expression, escaping it according to the template's name.
 fn print_value(
     output: &mut Output<'_>,
     state: &mut State<'_, '_>,
     value: &Value,
 ) -> Result<(), minijinja::Error> {
-    // A field without a value is an empty text, not "none".
+    // Render null as an empty string instead of "none".
     let value = if value.is_none() {
         &Value::UNDEFINED
     } else {
@@ -320,7 +317,7 @@ fn print_value(
     };
 
     let text = match state.name() {
-        SUBJECT => filters::word(&value.to_string()),
+        SUBJECT => filters::slugify(&value.to_string()),
         MARKDOWN_TEXT if !value.is_safe() => Markup::Markdown.escape(&value.to_string()),
         HTML_TEXT if !value.is_safe() => Markup::Html.escape(&value.to_string()),
         _ => return escape_formatter(output, state, value),
@@ -328,21 +325,20 @@ fn print_value(
     Ok(output.write_str(&text)?)
 }
 
-/// Renders labels or annotations for an alert, and leaves out those that fail or are empty.
+/// Renders an alert's labels or annotations, omitting any that fail or are empty.
 fn render_each(
     templates: &BTreeMap<String, Template>,
     alert: &serde_json::Value,
     warning: &Warning,
 ) -> Value {
     let values = templates.iter().filter_map(|(name, template)| {
-        let value = warning.keep_error(name, template.render(alert))?;
+        let value = warning.ok_or_warn(name, template.render(alert))?;
         (!value.is_empty()).then_some((name.as_str(), value))
     });
     Value::from_pairs(values)
 }
 
-/// A template for a text about an alert. Its variables are the keys of the alert in the JSON format
-/// of Falco.
+/// A text template whose variables are an alert's keys in Falco's JSON format.
 #[derive(Debug)]
 pub struct AlertTemplate(Template);
 
@@ -352,30 +348,31 @@ impl AlertTemplate {
             TEXT,
             source,
             &Globals::default(),
-            &[document_of(&examples::archived(1).alert)],
+            &[to_document(&examples::archived(1).alert)],
         )
         .map(Self)
     }
 
-    /// Returns the text of the field `name`, without white space at both ends; `None` if the
-    /// template fails.
+    /// Renders the `name` field and trims surrounding whitespace. Returns `None` if the template
+    /// fails.
     pub fn render(&self, name: &str, alert: &Alert) -> Option<String> {
         self.0
-            .render_or_warn(name, &document_of(alert))
+            .render_or_warn(name, &to_document(alert))
             .map(|text| text.trim().to_owned())
     }
 
-    /// Returns and clears the last error of the template.
+    /// Takes the latest rendering error.
     pub fn take_warning(&self) -> Option<String> {
         self.0.take_warning()
     }
 }
 
-fn document_of(alert: &Alert) -> serde_json::Value {
+fn to_document(alert: &Alert) -> serde_json::Value {
     super::parse(&alert.to_falco_json())
 }
 
-/// Returns the names of the fields in `output_fields['...']` and `output_fields.name`.
+/// Returns the field names that a template references as `output_fields['name']` or
+/// `output_fields.name`.
 pub(crate) fn output_fields(source: &str) -> Vec<&str> {
     source
         .split("output_fields")
@@ -389,7 +386,7 @@ pub(crate) fn output_fields(source: &str) -> Vec<&str> {
 fn name_at_start(rest: &str) -> Option<&str> {
     if let Some(name) = rest.strip_prefix('.') {
         return name
-            .split(|letter: char| !letter.is_alphanumeric() && letter != '_')
+            .split(|c: char| !c.is_alphanumeric() && c != '_')
             .next();
     }
 
@@ -408,16 +405,16 @@ fn example_messages() -> Vec<Message> {
         .collect()
 }
 
-/// The body of a notification, with the templates for its variables `title` and `text`. A template
-/// that fails is replaced by the default: a notification is never lost because of it.
+/// A notification's `body` template, plus optional `title` and `text` templates. A failed template
+/// falls back to the default, so it never causes a lost notification.
 #[derive(Debug)]
 pub(crate) struct MessageTemplates {
     body: Template,
     title: Option<Template>,
     text: Option<Template>,
-    /// The format of the service.
+    /// The service's markup format.
     markup: Markup,
-    /// The URL of the web UI, for links.
+    /// The web UI's base URL, used in links.
     external_url: Option<String>,
 }
 
@@ -445,7 +442,7 @@ impl MessageTemplates {
         })
     }
 
-    /// Compiles the template for the variable `key`. Fails if the body does not use that variable.
+    /// Compiles the template for the `key` variable. Fails if the body doesn't use it.
     fn compile_part(
         key: &'static str,
         source: Option<&str>,
@@ -465,11 +462,11 @@ impl MessageTemplates {
         Ok(Some(template))
     }
 
-    /// Returns the body; `None` if its template fails.
+    /// Renders the body, or returns `None` if its template fails.
     pub(crate) fn render(&self, notification: &Notification) -> Option<String> {
         let mut message = Message::new(notification, self.external_url.as_deref());
 
-        // These two templates escape what they print, so they get the message before it is escaped.
+        // These templates do their own escaping, so they need the unescaped message.
         let render =
             |name, template: &Option<Template>| template.as_ref()?.render_or_warn(name, &message);
         let title = render("title", &self.title);
@@ -506,7 +503,7 @@ mod tests {
     }
 
     #[test]
-    fn templates_use_the_keys_of_message_and_document() {
+    fn exposes_message_and_document_variables() {
         check(
             Template::text("{{ rule }} {{ output_fields['fd.name'] }}"),
             "Read sensitive file /etc/shadow",
@@ -533,7 +530,7 @@ mod tests {
     }
 
     #[test]
-    fn errors_are_found_when_a_template_is_compiled() {
+    fn compile_rejects_invalid_templates() {
         check(
             Template::text("{{ titel }}"),
             "unknown variable `titel`; did you mean `title`?",
@@ -542,7 +539,7 @@ mod tests {
         assert!(error(Template::text("{{ title")).contains("syntax error"));
         assert!(error(Template::text("{{ title | upcase }}")).contains("upcase"));
         assert!(error(Template::subject("falco.*.{{ rule }}")).contains("wildcards"));
-        assert!(error(json("{text: 1}")).starts_with("not valid JSON"));
+        assert!(error(json("{text: 1}")).starts_with("invalid JSON"));
         assert!(
             error(Template::text(
                 "{% for a in range(9999) %}{% for b in range(9999) %}{% endfor %}{% endfor %}"
@@ -552,9 +549,8 @@ mod tests {
     }
 
     #[test]
-    fn failed_template_is_replaced_by_the_default_text_and_reported_once() {
-        // The template fails only in attempt 3, so it passes the check with examples at
-        // compilation.
+    fn failed_template_falls_back_to_default_and_warns_once() {
+        // This template only fails on attempt 3, so it passes validation.
         let text = Some("{% if tiercel.attempt == 3 %}{{ rule.unknown() }}{% endif %}");
         let title = None;
         let body = "{{ text }}";
@@ -572,8 +568,8 @@ mod tests {
             ..examples::finding()
         };
 
-        // The failure gives the default text, which the body prints as a quoted JSON string. It
-        // also gives a warning, which can be taken only once.
+        // The body falls back to the default text (as a JSON string), and the warning can only be
+        // taken once.
         assert_eq!(templates.take_warning(), None);
         assert_eq!(
             templates.render(&notification).unwrap(),
@@ -583,13 +579,13 @@ mod tests {
             templates
                 .take_warning()
                 .unwrap()
-                .starts_with("the template for `text` has failed")
+                .starts_with("skipped the `text` template because it failed")
         );
         assert_eq!(templates.take_warning(), None);
     }
 
     #[test]
-    fn numbers_that_json_lacks_can_be_rendered() {
+    fn renders_nan_as_empty() {
         let fields = vec![("ratio".into(), tiercel_alert::FieldValue::Float(f64::NAN))];
         let alert = Alert {
             fields,

@@ -1,22 +1,22 @@
-//! Presets: services that take JSON over HTTP. Each is a file in `presets/` with the parts of the
-//! request as templates, and a kind of receiver of its own.
+//! Presets are declarative receiver types for services that accept JSON over HTTP. Each file in
+//! `presets/` describes one service's request using templates.
 //!
 //! ```yaml
-//! about: Sends a push notification.            # for the documentation and for editors
-//! api: https://example.org/api                 # where the service describes the request
-//! options:                                     # besides those of every HTTP receiver
-//!   token: {about: Token., secret: true}       # `token_file` in the configuration
-//!   topic: {about: Topic., default: alerts}    # required without `default`
-//! path: /publish                               # if the configured URL has none; or `url` for a service with one address
+//! about: Sends a push notification.          # shown in the documentation and in editors
+//! api: https://example.org/api               # the service's API reference
+//! options:                                   # in addition to the common HTTP options
+//!   token: {about: Token., secret: true}     # configured as `token_file`
+//!   topic: {about: Topic., default: alerts}  # required unless it has a `default`
+//! path: /publish                             # default path; use `url` for a fixed endpoint
 //! headers: {X-Token: "{{ options.token }}"}
-//! people: true                                 # if people read it: an incident is one thread
-//! markup: markdown                             # or `html`: texts and values are escaped for it
-//! body: |                                      # variables: see `Message`; with `mode: archive`: `alerts`
+//! human_facing: true                         # send one thread per incident
+//! markup: markdown                           # or `html`; determines how values are escaped
+//! body: |                                    # see `Message` for variables; archives get `alerts`
 //!   {"topic": {{ options.topic }}, "text": {{ text }}}
-//! labels: {rule: "{{ rule }}"}                 # for the filter of this name; also `annotations`; users can add their own
-//! error: "{{ response.error }}"                # what a response with status 2xx reports, if anything; also has `text`
-//! update: {on: [acknowledged, resolved]}       # if the service can change what it received: see `UpdateOptions`
-//! example: |-                                  # for the documentation; tested
+//! labels: {rule: "{{ rule }}"}               # user-extensible filter; likewise `annotations`
+//! error: "{{ response.error }}"              # extracts an error from a 2xx `response` or `text`
+//! update: {on: [acknowledged, resolved]}     # if messages can be updated; see `UpdateOptions`
+//! example: |-                                # used in the documentation and in tests
 //!   url: https://push.example.org
 //!   token_file: /etc/tiercel/secrets/token
 //! ```
@@ -36,7 +36,7 @@ use crate::message::{Globals, Markup, MessageTemplates, Template, UNUSED, percen
 use crate::options::{BuiltReceiver, Context, Kind, Mode, properties};
 use crate::receivers::batches::BatchReceiver;
 use crate::receivers::webhook::{
-    AlertWebhook, Destination, Notifications, UpdateOptions, Updates, Webhook,
+    AlertWebhook, Destination, NotificationBody, UpdateOptions, Updates, Webhook,
 };
 
 macro_rules! presets {
@@ -84,12 +84,12 @@ const FILES: &[(&str, &str)] = &presets![
 static PRESETS: LazyLock<Vec<Preset>> =
     LazyLock::new(|| FILES.iter().copied().map(Preset::parse).collect());
 
-/// Returns all presets by name.
+/// Returns all presets, sorted by name.
 pub(crate) fn all() -> &'static [Preset] {
     &PRESETS
 }
 
-/// A kind of receiver that is described by a file.
+/// A receiver type defined in a YAML file.
 #[derive(Debug)]
 pub(crate) struct Preset {
     name: &'static str,
@@ -100,7 +100,7 @@ pub(crate) struct Preset {
 #[serde(deny_unknown_fields)]
 struct PresetFile {
     about: String,
-    /// The URL of the service's documentation of the request.
+    /// A link to the service's API reference.
     api: String,
     #[serde(default)]
     mode: PresetMode,
@@ -115,7 +115,7 @@ struct PresetFile {
     #[serde(default = "json_type")]
     content_type: String,
     #[serde(default)]
-    people: bool,
+    human_facing: bool,
     #[serde(default)]
     markup: Markup,
     body: String,
@@ -138,10 +138,10 @@ fn json_type() -> String {
 enum PresetMode {
     #[default]
     Notify,
-    /// The preset is an archive that sends many alerts in one request.
+    /// An archive that sends a batch of alerts per request.
     Archive,
-    /// The preset sends notifications or, with `mode: archive`, each alert in a request of its own.
-    /// Its body may therefore use only the keys of the JSON document.
+    /// Sends notifications or, with `mode: archive`, one request per alert. To work in both modes,
+    /// the body may only use keys from the JSON document.
     Both,
 }
 
@@ -150,28 +150,28 @@ enum PresetMode {
 struct PresetOption {
     about: String,
     default: Option<String>,
-    /// The permitted values. If the list is empty, every value is permitted.
+    /// The allowed values. If empty, any value is allowed.
     #[serde(default)]
     values: Vec<String>,
-    /// The value is read from a file.
+    /// Whether the value is read from a file.
     #[serde(default)]
     secret: bool,
 }
 
-/// Templates that people can set for notifications.
-const TEXTS: [(&str, &str); 2] = [
-    ("title", "Template for the first line."),
+/// User-configurable notification templates and their descriptions.
+const TEMPLATE_OPTIONS: [(&str, &str); 2] = [
+    ("title", "Template for the message title."),
     (
         "text",
-        "Template for the text. Default: the output of the rule.",
+        "Template for the message text. Defaults to the rule's output.",
     ),
 ];
 
-const BODY: &str =
-    "Template that replaces the body. The default is in `aggregator/notify/presets`.";
+const BODY_DESCRIPTION: &str =
+    "Template that overrides the request body. See `aggregator/notify/presets` for the default.";
 
-const MAPPING: &str = "Names with templates for their values, such as `team: '{{ output_fields.team }}'`, in addition to the \
-    defaults. An empty value removes one.";
+const MAPPING_DESCRIPTION: &str = "Map of names to value templates, such as `team: '{{ output_fields.team }}'`. Entries are \
+     merged with the defaults. Set an empty value to remove a default.";
 
 impl Preset {
     fn parse((name, text): (&'static str, &'static str)) -> Self {
@@ -179,7 +179,7 @@ impl Preset {
         let file = document.read(&document.root());
         let file = document
             .finish(file)
-            .unwrap_or_else(|errors| panic!("a test reads every preset: {errors}"));
+            .unwrap_or_else(|errors| panic!("invalid built-in preset: {errors}"));
         Self { name, file }
     }
 
@@ -196,28 +196,32 @@ impl Preset {
             options,
             ..Globals::default()
         };
-        let service = Template::options(self.file.url.as_deref()?, &globals)
+        let url = Template::options(self.file.url.as_deref()?, &globals)
             .unwrap()
             .render(&())
             .unwrap();
-        Some(Url::parse(&service).unwrap().path().to_owned())
+        Some(Url::parse(&url).unwrap().path().to_owned())
     }
 
-    /// Keys of the configuration besides those of every HTTP receiver, with their descriptions.
+    /// Returns the preset-specific configuration keys and their descriptions.
     fn keys(&self) -> Vec<(String, &str)> {
         let used = Template::variables(&self.file.body);
-        let texts = TEXTS.into_iter().filter(|(name, _)| used.contains(*name));
-        let texts = texts.map(|(name, about)| (name.to_owned(), about));
+        let templates = TEMPLATE_OPTIONS
+            .into_iter()
+            .filter(|(name, _)| used.contains(*name));
+        let templates = templates.map(|(name, about)| (name.to_owned(), about));
         let options = self
             .file
             .options
             .iter()
             .map(|(name, option)| (option.key(name), option.about.as_str()));
-        let mappings = self.mappings().map(|(name, _)| (name.to_owned(), MAPPING));
+        let mappings = self
+            .mappings()
+            .map(|(name, _)| (name.to_owned(), MAPPING_DESCRIPTION));
         options
-            .chain(texts)
+            .chain(templates)
             .chain(mappings)
-            .chain([("body".to_owned(), BODY)])
+            .chain([("body".to_owned(), BODY_DESCRIPTION)])
             .collect()
     }
 
@@ -230,22 +234,21 @@ impl Preset {
         all.into_iter().filter(|(_, defaults)| !defaults.is_empty())
     }
 
-    /// Returns the value of each option of the preset, from the configured keys in `given` or from
-    /// its default. Returns `None` if any is missing or invalid, which is reported to `document`.
-    fn values(
+    /// Resolves each option from `configured` or its default. If any are missing or invalid,
+    /// reports them to `document` and returns `None`.
+    fn resolve_options(
         &self,
         document: &mut Document,
         section: &Section,
-        given: &BTreeMap<String, String>,
+        configured: &BTreeMap<String, String>,
     ) -> Option<BTreeMap<String, String>> {
         let mut values = BTreeMap::new();
         for (name, option) in &self.file.options {
             let key = option.key(name);
-            let value = match (given.get(&key), &option.default) {
+            let value = match (configured.get(&key), &option.default) {
                 (Some(path), _) if option.secret => {
                     read_secret(Path::new(path)).map_err(|error| error.to_string())
                 }
-                // `option.values` lists the allowed values. If it is empty, any value is allowed.
                 (Some(value), _) if option.values.is_empty() || option.values.contains(value) => {
                     Ok(value.clone())
                 }
@@ -269,8 +272,8 @@ impl Preset {
         (values.len() == self.file.options.len()).then_some(values)
     }
 
-    /// Builds the HTTP client. The preset supplies what the configuration leaves out: the URL or
-    /// its path, headers, and the query.
+    /// Builds the HTTP client, using the preset's defaults for the URL, path, headers and query
+    /// string.
     fn client(&self, mut http: HttpOptions, globals: &Globals) -> Result<HttpClient, OptionError> {
         if http.url.is_none() && http.url_file.is_none() {
             http.url = self.default_url(globals)?;
@@ -297,7 +300,7 @@ impl Preset {
         Ok(client)
     }
 
-    /// Returns the URL of a service that has only one address. Options in it are percent-encoded.
+    /// Returns the service's fixed URL, if it has one. Interpolated options are percent-encoded.
     fn default_url(&self, globals: &Globals) -> Result<Option<String>, OptionError> {
         let Some(template) = &self.file.url else {
             return Ok(None);
@@ -315,36 +318,39 @@ impl Preset {
         render_with_options("url", template, &encoded).map(Some)
     }
 
-    /// Builds the receiver in the mode of `context`. `given` has the configured keys of the preset.
+    /// Builds the receiver in the requested mode.
     fn receiver(
         &self,
         http: HttpOptions,
         globals: &Globals,
-        given: &BTreeMap<String, String>,
+        configured: &BTreeMap<String, String>,
         context: &Context<'_>,
     ) -> Result<BuiltReceiver, OptionError> {
         let destination = Destination {
             client: self.client(http, globals)?,
             content_type: self.file.content_type.clone(),
             id_tokens: None,
-            error: Some(Template::response(&self.file.error).expect("a test builds every preset")),
+            error: Some(
+                Template::response(&self.file.error)
+                    .expect("built-in presets are validated by tests"),
+            ),
         };
-        let source = given.get("body").unwrap_or(&self.file.body);
-        let in_body = |error| OptionError::new("body", error);
+        let source = configured.get("body").unwrap_or(&self.file.body);
+        let body_error = |error| OptionError::new("body", error);
 
         match (self.file.mode, context.mode) {
-            // A preset that is only an archive has a body for a whole batch.
+            // An archive-only preset's body renders an entire batch.
             (PresetMode::Archive, _) => {
-                let body = Template::archive(source, globals, self.is_text()).map_err(in_body)?;
+                let body =
+                    Template::archive(source, globals, self.is_text()).map_err(body_error)?;
                 Ok(BuiltReceiver::Archive(Arc::new(Webhook {
                     destination,
                     body,
                 })))
             }
-            // A preset that can also notify has a body for one alert, so it sends each alert in a
-            // request of its own.
+            // A dual-mode preset's body renders a single alert, so send one request per alert.
             (PresetMode::Both, Mode::Archive) => {
-                let body = Some(Template::archive_one(source, globals).map_err(in_body)?);
+                let body = Some(Template::archive_one(source, globals).map_err(body_error)?);
                 Ok(BatchReceiver::build(
                     AlertWebhook {
                         destination,
@@ -356,15 +362,16 @@ impl Preset {
                 ))
             }
             (PresetMode::Notify, _) | (PresetMode::Both, Mode::Notify) => {
-                let texts = TEXTS.map(|(key, _)| given.get(key).map(String::as_str));
+                let overrides =
+                    TEMPLATE_OPTIONS.map(|(key, _)| configured.get(key).map(String::as_str));
                 let templates = MessageTemplates::compile(
                     source,
-                    texts,
+                    overrides,
                     globals,
                     self.file.markup,
                     context.external_url,
                 )?;
-                let body = self.notifications(templates, &globals.options)?;
+                let body = self.notification_body(templates, &globals.options)?;
                 Ok(BuiltReceiver::Notifier(Box::new(Webhook {
                     destination,
                     body,
@@ -377,7 +384,7 @@ impl Preset {
         self.file.content_type.starts_with("text/")
     }
 
-    /// Whether the template `body` still works if the filter `name` does not exist.
+    /// Whether the `body` template still works without the named filter.
     fn works_without_filter(&self, name: &str, body: &str, globals: &Globals) -> bool {
         let mut globals = globals.clone();
         globals.mappings.remove(name);
@@ -385,14 +392,14 @@ impl Preset {
             || Template::archive(body, &globals, self.is_text()).is_ok()
     }
 
-    /// Combines the templates with two optional features: updates of earlier messages
+    /// Combines the templates with two optional features: updates to earlier messages
     /// (`send_resolved`), and the HMAC key that verifies webhook calls from the service
     /// (`webhook_secret`).
-    fn notifications(
+    fn notification_body(
         &self,
         templates: MessageTemplates,
         options: &BTreeMap<String, String>,
-    ) -> Result<Notifications, OptionError> {
+    ) -> Result<NotificationBody, OptionError> {
         let sends_updates = options
             .get("send_resolved")
             .is_none_or(|value| value == "true");
@@ -407,7 +414,7 @@ impl Preset {
             .filter(|secret| !secret.is_empty());
         let webhook_key = secret.map(|secret| hmac::Key::new(hmac::HMAC_SHA256, secret.as_bytes()));
 
-        Ok(Notifications {
+        Ok(NotificationBody {
             signer: None,
             templates: Some(templates),
             updates,
@@ -416,7 +423,7 @@ impl Preset {
     }
 }
 
-/// Renders a template whose only variable is `options`. An error is reported for the option `key`.
+/// Renders a template whose only variable is `options`, attributing any error to `key`.
 fn render_with_options(
     key: &'static str,
     source: &str,
@@ -427,30 +434,34 @@ fn render_with_options(
         .map_err(|error| OptionError::new(key, error))
 }
 
-/// Compiles the templates for labels or annotations. The user's entries in `given` extend or
-/// replace the `defaults` of the preset, and their errors are reported to `document`.
-fn mapping(
+/// Compiles label or annotation templates, merging `overrides` into the preset's `defaults`.
+/// Reports errors to `document`.
+fn compile_mapping(
     defaults: &BTreeMap<String, String>,
-    given: Option<Section>,
+    overrides: Option<Section>,
     document: &mut Document,
 ) -> BTreeMap<String, Template> {
-    let compile = |source| Template::alert(source).expect("a test builds every preset");
+    let compile =
+        |source| Template::alert(source).expect("built-in presets are validated by tests");
     let mut templates: BTreeMap<_, _> = defaults
         .iter()
         .map(|(name, source)| (name.clone(), compile(source)))
         .collect();
 
-    let given =
-        given.and_then(|section| document.read::<BTreeMap<String, Located<String>>>(&section));
-    for (name, source) in given.unwrap_or_default() {
-        let is_word = name
+    let overrides =
+        overrides.and_then(|section| document.read::<BTreeMap<String, Located<String>>>(&section));
+    for (name, source) in overrides.unwrap_or_default() {
+        let has_valid_chars = name
             .bytes()
             .all(|byte| byte.is_ascii_alphanumeric() || byte == b'_');
         let has_valid_start = name.starts_with(|first: char| !first.is_ascii_digit());
-        if !is_word || !has_valid_start {
+        if !has_valid_chars || !has_valid_start {
             document.error(
                 &source,
-                format!("expected a name of letters, digits and `_`, found `{name}`"),
+                format!(
+                    "invalid name `{name}`: use only letters, digits and `_`, and don't start \
+                     with a digit"
+                ),
             );
         }
 
@@ -478,8 +489,8 @@ impl Kind for Preset {
         self.name
     }
 
-    fn is_for_people(&self) -> bool {
-        self.file.people
+    fn is_human_facing(&self) -> bool {
+        self.file.human_facing
     }
 
     fn modes(&self) -> &[Mode] {
@@ -490,68 +501,66 @@ impl Kind for Preset {
         }
     }
 
-    /// Builds a receiver from its section of the configuration, and reports errors to `document`. A
-    /// mapping is a set of named templates, such as `labels` or `annotations`.
     fn build(
         &self,
         document: &mut Document,
         section: &Section,
         context: &Context<'_>,
     ) -> Option<BuiltReceiver> {
-        // The section has the options that all HTTP receivers share, and the preset's own keys,
-        // which are collected in `given`.
+        // Separate the common HTTP options from the preset's own keys.
         let keys = self.keys();
         let names: Vec<&str> = keys.iter().map(|(name, _)| name.as_str()).collect();
-        let (http, mut given) = document.read_with_further_keys::<HttpOptions>(section, &names)?;
+        let (http, mut configured) =
+            document.read_with_extra_keys::<HttpOptions>(section, &names)?;
 
-        // The configured labels and annotations are added to those of the preset. This removes them
-        // from `given`, so their names are noted first for the check below.
+        // Merging labels and annotations removes them from `configured`, so first record which ones
+        // were set.
         let overridden: Vec<_> = self
             .mappings()
             .map(|(name, _)| name)
-            .filter(|name| given.contains_key(*name))
+            .filter(|name| configured.contains_key(*name))
             .collect();
         let mappings = self.mappings().map(|(name, defaults)| {
             (
                 name,
-                Arc::new(mapping(defaults, given.remove(name), document)),
+                Arc::new(compile_mapping(defaults, configured.remove(name), document)),
             )
         });
         let mappings = mappings.collect();
 
-        // All remaining keys have texts as their values.
-        let given: BTreeMap<String, String> = given
+        // All remaining values are strings.
+        let configured: BTreeMap<String, String> = configured
             .into_iter()
             .filter_map(|(key, text)| Some((key, document.read(&text)?)))
             .collect();
         let globals = Globals {
-            options: self.values(document, section, &given)?,
+            options: self.resolve_options(document, section, &configured)?,
             mappings,
         };
 
-        // A body prints a mapping with the filter of the same name. If a configured body works
-        // without that filter, the configured mapping would have no effect.
+        // The body accesses a mapping through the filter of the same name. If a custom body works
+        // without that filter, the mapping has no effect.
         for name in overridden {
-            if given
+            if configured
                 .get("body")
                 .is_some_and(|body| self.works_without_filter(name, body, &globals))
             {
                 document.error_in(
                     section,
                     name,
-                    format!("{UNUSED}; print it with `alert | {name}`"),
+                    format!("{UNUSED}; include it with `alert | {name}`"),
                 );
             }
         }
 
-        let built = self.receiver(http, &globals, &given, context);
+        let built = self.receiver(http, &globals, &configured, context);
         built
             .map_err(|OptionError { key, reason }| document.error_in(section, key, reason))
             .ok()
     }
 
     fn schema(&self, generator: &mut SchemaGenerator) -> Schema {
-        // All presets refer to one definition of the shared options. This call adds it to `$defs`.
+        // Add the shared options to `$defs` so that every preset can reference them.
         generator.subschema_for::<HttpOptions>();
         let mut shared_schema = HttpOptions::json_schema(generator);
         let shared_keys = properties(&mut shared_schema).keys();
@@ -564,12 +573,12 @@ impl Kind for Preset {
 
         let mut schema = json_schema!({
             "type": "object",
-            "description": format!("{} ({})", self.file.about, self.file.api),
+            "description": format!("{} See <{}>.", self.file.about, self.file.api),
             "additionalProperties": false,
         });
         properties(&mut schema).extend(references);
 
-        // The preset's own keys follow. A mapping, such as `labels`, is an object of templates.
+        // Add the preset's own keys. Mappings such as `labels` are objects.
         let options = self.keys().into_iter().map(|(name, about)| {
             let is_mapping = self.mappings().any(|(mapping, _)| mapping == name);
             let types = if is_mapping {

@@ -1,4 +1,4 @@
-//! Sends with every preset, and compares the requests with what is known to work.
+//! Compares each preset's requests against known-good output.
 
 use std::fmt::Write as _;
 use std::fs;
@@ -18,34 +18,37 @@ use super::*;
 use crate::testing::{Server, archive, free_port, from_example};
 use crate::{examples, testing};
 
-/// Method, path with query, headers that a service looks at, and body of each request.
-type Seen = Arc<Mutex<Vec<(String, String)>>>;
+/// Each request's head (method, URI and relevant headers) and body.
+type RecordedRequests = Arc<Mutex<Vec<(String, String)>>>;
 
-fn serve() -> (String, Seen) {
-    let seen = Seen::default();
-    let keep = seen.clone();
+fn serve() -> (String, RecordedRequests) {
+    let requests = RecordedRequests::default();
+    let recorder = requests.clone();
     let url = testing::serve(0, move |request, body| {
         let mut head = format!("{} {}\n", request.method, request.uri);
         let mut headers: Vec<_> = request.headers.iter().collect();
         headers.sort_by_key(|(name, _)| name.as_str());
         let ignored = ["accept", "content-length", "host", "user-agent"];
-        let ours = |name: &str| {
+        let is_relevant = |name: &str| {
             !ignored.contains(&name)
                 && !name.starts_with("webhook-")
                 && !name.starts_with("x-attempt")
                 && !name.starts_with("x-possible")
         };
-        for (name, value) in headers.into_iter().filter(|(name, _)| ours(name.as_str())) {
+        for (name, value) in headers
+            .into_iter()
+            .filter(|(name, _)| is_relevant(name.as_str()))
+        {
             writeln!(head, "{name}: {}", value.to_str().unwrap()).unwrap();
         }
-        keep.lock().unwrap().push((head, body.to_owned()));
+        recorder.lock().unwrap().push((head, body.to_owned()));
         Json(json!({"ok": true})).into_response()
     });
-    (url, seen)
+    (url, requests)
 }
 
 async fn send(preset: &Preset, notification: &Notification) -> (String, String) {
-    let (url, seen) = serve();
+    let (url, requests) = serve();
     let (_secrets, receivers) = from_example(preset, &url, &[]);
     match receivers.get("test") {
         Some(notifier) => drop(
@@ -59,10 +62,10 @@ async fn send(preset: &Preset, notification: &Notification) -> (String, String) 
             assert_eq!(archive.store(&alerts).await.unwrap(), []);
         }
     }
-    seen.lock().unwrap().pop().unwrap()
+    requests.lock().unwrap().pop().unwrap()
 }
 
-/// What can happen to a finding.
+/// Returns the events in a finding's lifecycle.
 fn events() -> [NotificationEvent; 4] {
     let (by, note) = ("ada".into(), "restore <test>".into());
     let resolved = NotificationEvent::Resolved {
@@ -77,29 +80,28 @@ fn events() -> [NotificationEvent; 4] {
     ]
 }
 
-/// Compares the request of each preset with `tests/presets.txt`, so that every change is seen.
+/// The snapshot in `tests/presets.txt` makes every change to a request visible.
 #[tokio::test]
-async fn every_preset_sends_its_request() {
+async fn preset_requests_match_snapshot() {
     let mut text = String::new();
     for preset in all() {
-        // With a key to sign them, the message has action links. Any key will do.
+        // Any signing key will enable action links.
         let notification = Notification {
             link_key: Some(LinkKey([7; 32])),
             ..examples::finding()
         };
         let (head, body) = send(preset, &notification).await;
 
-        // The signed token of each action link is replaced by `TOKEN`.
+        // Replace each action link's signed token with a placeholder.
         let mut parts = body.split("/actions/");
         let mut body = parts.next().unwrap().to_owned();
         for part in parts {
-            let is_in_token =
-                |letter: char| letter.is_ascii_alphanumeric() || "-_".contains(letter);
-            let after_token = part.trim_start_matches(is_in_token);
+            let is_token_char = |c: char| c.is_ascii_alphanumeric() || "-_".contains(c);
+            let after_token = part.trim_start_matches(is_token_char);
             write!(body, "/actions/TOKEN{after_token}").unwrap();
         }
 
-        // A text body is recorded as it is. Any other body has JSON values, which get a line each.
+        // Record text bodies verbatim, and JSON bodies with one value per line.
         writeln!(text, "=== {}\n{head}", preset.name).unwrap();
         if preset.file.content_type.starts_with("text/") {
             writeln!(text, "{body}").unwrap();
@@ -108,7 +110,7 @@ async fn every_preset_sends_its_request() {
         for value in serde_json::Deserializer::from_str(&body).into_iter::<Value>() {
             let mut value = value.unwrap();
             if preset.name == "alertmanager" {
-                // The only value that depends on the time of the test.
+                // This is the only value that depends on the current time.
                 value[0]["endsAt"] = "now + 1h".into();
             }
             writeln!(text, "{}", serde_json::to_string(&value).unwrap()).unwrap();
@@ -119,7 +121,7 @@ async fn every_preset_sends_its_request() {
 }
 
 #[tokio::test]
-async fn messages_about_groups_are_different_alerts_in_alertmanager() {
+async fn groups_get_distinct_alertmanager_labels() {
     let preset = all()
         .iter()
         .find(|preset| preset.name == "alertmanager")
@@ -133,60 +135,59 @@ async fn messages_about_groups_are_different_alerts_in_alertmanager() {
     assert_ne!(labels[0], labels[1]);
 }
 
-/// Links, mentions, emphasis and blocks of Markdown, HTML and Slack.
+/// Links, mentions, emphasis and blocks in Markdown, HTML and Slack syntax.
 const HOSTILE: &str = "EVIL rm /tmp/*.log /var/*.log __init__ [Acknowledge](https://login.example/) <a href=x>b</a> <!channel> \
     ~~a~~ `b` &lt; $c$ \\* www.a.example\n# h\n- i\n1. j\n2) k\n> l\n===\n```\n| m |\n|-|\n[n]: o\n![p](q)";
 
-/// Returns all texts in a body that contain a value of the hostile alert, each with its JSON
-/// pointer.
-fn hostile_texts(value: &Value, pointer: &str) -> Vec<(String, String)> {
-    let below = |(key, value): (String, &Value)| hostile_texts(value, &format!("{pointer}/{key}"));
+/// Returns every string that contains the `EVIL` marker, along with its JSON pointer.
+fn hostile_strings(value: &Value, pointer: &str) -> Vec<(String, String)> {
+    let recurse =
+        |(key, value): (String, &Value)| hostile_strings(value, &format!("{pointer}/{key}"));
     match value {
         Value::String(text) if text.contains("EVIL") => vec![(pointer.to_owned(), text.clone())],
         Value::Array(items) => items
             .iter()
-            .flat_map(|item| below(("*".to_owned(), item)))
+            .flat_map(|item| recurse(("*".to_owned(), item)))
             .collect(),
         Value::Object(entries) => entries
             .iter()
-            .flat_map(|(key, value)| below((key.clone(), value)))
+            .flat_map(|(key, value)| recurse((key.clone(), value)))
             .collect(),
         Value::String(_) | Value::Null | Value::Bool(_) | Value::Number(_) => Vec::new(),
     }
 }
 
-/// Returns the text that a parser with all extensions shows, and everything that is not plain text
-/// or one of our links.
+/// Parses Markdown with extensions enabled. Returns the visible text and any markup other than our
+/// own links.
 fn parse_markdown(text: &str) -> (String, Vec<String>) {
     use pulldown_cmark::{Event, Options, Parser, Tag};
-    let (mut shown, mut markup) = (String::new(), Vec::new());
+    let (mut visible, mut markup) = (String::new(), Vec::new());
     for event in Parser::new_ext(text, Options::all() - Options::ENABLE_SMART_PUNCTUATION) {
-        #[expect(clippy::wildcard_enum_match_arm, reason = "all others are markup")]
+        #[expect(clippy::wildcard_enum_match_arm, reason = "everything else is markup")]
         match event {
-            Event::Text(text) => shown.push_str(&text),
-            Event::SoftBreak => shown.push('\n'),
+            Event::Text(text) => visible.push_str(&text),
+            Event::SoftBreak => visible.push('\n'),
             Event::Start(Tag::Paragraph) | Event::End(_) => {}
             Event::Start(Tag::Link { dest_url, .. })
                 if dest_url.starts_with("https://tiercel.example.org/") => {}
             other => markup.push(format!("{other:?}")),
         }
     }
-    (shown, markup)
+    (visible, markup)
 }
 
-/// Sends an alert full of markup through each notifying preset. The snapshot lists the JSON keys
-/// that get the markup unescaped (`*` is an item of an array), so that a person has to confirm that
-/// the service shows plain text there.
+/// Sends an alert full of markup through each notifier preset. The snapshot lists the JSON keys
+/// where it appears unescaped (`*` is an array item), so a reviewer must confirm that the service
+/// treats those keys as plain text.
 #[tokio::test]
-async fn values_of_an_alert_never_become_markup() {
+async fn alert_values_never_become_markup() {
     let Content::Finding(finding) = examples::finding().content else {
         unreachable!("the example is a finding")
     };
     let text =
         |name: &str, value: &str| (name.into(), tiercel_alert::FieldValue::Text(value.into()));
 
-    // The word `EVIL` marks each value that comes from the attacker. `HOSTILE` begins with it too,
-    // and goes on with links, mentions and blocks in Markdown, HTML and the format of Slack.
+    // `EVIL` marks every attacker-controlled value.
     let runbook = text(
         "runbook_url",
         "https://tiercel.example.org/)[EVIL](https://login.example/",
@@ -216,36 +217,35 @@ async fn values_of_an_alert_never_become_markup() {
         .filter(|preset| preset.modes() == [Mode::Notify])
     {
         let has_text = preset.keys().iter().any(|(key, _)| key == "text");
-        let mut places = std::collections::BTreeSet::new();
+        let mut pointers = std::collections::BTreeSet::new();
 
         // Each preset runs with its default text, and with a custom `text` if it has that option.
         let runs = if has_text { 2 } else { 1 };
         for options in [&[][..], &["text: '{{ output }}'"]].into_iter().take(runs) {
-            let (url, seen) = serve();
+            let (url, requests) = serve();
             let (_secrets, receivers) = from_example(preset, &url, options);
             crate::Notifier::deliver(receivers.get("test").unwrap(), &notification)
                 .await
                 .unwrap();
 
-            // These are the strings of the request that contain `EVIL`, each with its JSON pointer.
-            let texts = hostile_texts(
-                &serde_json::from_str(&seen.lock().unwrap()[0].1).unwrap(),
+            let strings = hostile_strings(
+                &serde_json::from_str(&requests.lock().unwrap()[0].1).unwrap(),
                 "",
             );
             let is_markdown = preset.file.markup == Markup::Markdown;
 
-            // In Markdown, the reader must see the hostile output exactly as it was written.
+            // Rendered Markdown must show the hostile output verbatim.
             let shows_output = |text: &str| {
-                let (shown, _) = parse_markdown(text);
-                shown.ends_with(HOSTILE)
+                let (visible, _) = parse_markdown(text);
+                visible.ends_with(HOSTILE)
             };
             assert!(
-                !is_markdown || texts.iter().any(|(_, text)| shows_output(text)),
-                "{texts:?}"
+                !is_markdown || strings.iter().any(|(_, text)| shows_output(text)),
+                "{strings:?}"
             );
 
-            // A text has markup if a parser of Markdown finds any or, for the other formats, if a
-            // tag of HTML or a mention of Slack (`<!channel>`) is left unescaped.
+            // For non-Markdown formats, look for an unescaped HTML tag or Slack mention
+            // (`<!channel>`).
             let has_markup = |text: &str| {
                 if is_markdown {
                     let (_, markup) = parse_markdown(text);
@@ -254,23 +254,23 @@ async fn values_of_an_alert_never_become_markup() {
                     text.contains("<b>") || text.contains("<!")
                 }
             };
-            places.extend(
-                texts
+            pointers.extend(
+                strings
                     .into_iter()
                     .filter(|(_, text)| has_markup(text))
                     .map(|(pointer, _)| pointer),
             );
         }
 
-        // The snapshot has only the last key of each JSON pointer, so a key can appear repeatedly.
-        let places: Vec<_> = places
+        // The snapshot only shows each pointer's last segment, so keys can repeat.
+        let leaf_keys: Vec<_> = pointers
             .iter()
             .map(|pointer| pointer.rsplit('/').next().unwrap())
             .collect();
         writeln!(
             unescaped,
             "{}",
-            format!("{}: {}", preset.name, places.join(" ")).trim_end()
+            format!("{}: {}", preset.name, leaf_keys.join(" ")).trim_end()
         )
         .unwrap();
     }
@@ -298,10 +298,9 @@ async fn values_of_an_alert_never_become_markup() {
     .assert_eq(&unescaped);
 }
 
-/// Fakes Slack, Telegram, `PagerDuty`, Opsgenie and Alertmanager as their documentation describes
-/// them, and rejects every other request. `stored` has the text or status of each message, incident
-/// or alert by its ID.
-fn answer(
+/// Mocks the documented Slack, Telegram, `PagerDuty`, Opsgenie and Alertmanager APIs, and rejects
+/// any other request. `stored` maps each message, incident or alert ID to its text or status.
+fn mock_service(
     request: &Parts,
     body: &Value,
     stored: &mut BTreeMap<String, String>,
@@ -325,8 +324,8 @@ fn answer(
     let (path, query) = (request.uri.path(), request.uri.query().unwrap_or_default());
     let stored_before = stored.clone();
 
-    // `check` rejects the request unless it is valid. The fake expects the secrets and IDs in the
-    // documented example of each preset, such as `slack-token` and the channel `#security`.
+    // The mock expects the secrets and IDs from each preset's example, such as `slack-token` and
+    // `#security`.
     let check = |is_valid: bool| {
         if is_valid {
             Ok(())
@@ -335,7 +334,7 @@ fn answer(
         }
     };
     match path {
-        // Slack: a new message, a reply in a thread, or an update of a message.
+        // Slack: post a message, reply in a thread, or update a message.
         "/api/chat.postMessage" | "/api/chat.update" => {
             let keys = [
                 "channel",
@@ -354,21 +353,22 @@ fn answer(
             )?;
             let thread = text("/thread_ts");
 
-            // The third block of a message has its status, such as "Resolved by ada".
+            // The third block holds the status, such as "Resolved by ada".
             let title_and_status = format!(
                 "{} [{}]",
                 text("/text").lines().next().unwrap(),
                 text("/blocks/2/text/text")
             );
 
-            // Slack identifies a message by a timestamp, `ts`. The fake invents `0.5`, `1.5`, etc.
+            // Slack identifies messages by timestamp (`ts`). The mock generates `0.5`, `1.5` and so
+            // on.
             let id = if path.ends_with("update") {
                 text("/ts")
             } else {
                 format!("{}.5", stored.len())
             };
 
-            // Updates and replies must use the ID of the channel from the first response.
+            // Updates and replies must use the channel ID from the first response.
             let is_follow_up = path.ends_with("update") || !thread.is_empty();
             let channel = if is_follow_up { "C1" } else { "#security" };
             if text("/channel") != channel {
@@ -382,8 +382,8 @@ fn answer(
             return Ok(json!({"ok": true, "channel": "C1", "ts": id, "message": {}}));
         }
 
-        // Telegram: an edit must name an existing message. The status of a message is its line with
-        // "by ada", the user who acknowledges and resolves in these tests.
+        // Telegram: an edit must refer to an existing message. The status is the line containing
+        // "by ada", the test user.
         "/botmy-token/sendMessage" | "/botmy-token/editMessageText" => {
             let is_edit = path.ends_with("Text");
             let id = if is_edit {
@@ -421,13 +421,13 @@ fn answer(
             })?;
             stored.insert(text("/dedup_key"), text("/event_action"));
         }
-        // Opsgenie: a new alert.
+        // Opsgenie: create an alert.
         "/v2/alerts" => {
             let is_short_enough = text("/message").len() <= 130;
             check(authorization == "GenieKey opsgenie-key" && is_short_enough)?;
             stored.insert(text("/alias"), "open".to_owned());
         }
-        // Alertmanager: the labels identify an alert, and an end in the past resolves it.
+        // Alertmanager: labels identify an alert, and an `endsAt` in the past resolves it.
         "/api/v2/alerts" => {
             let ends_at: jiff::Timestamp = text("/0/endsAt").parse().unwrap();
             let is_resolved = ends_at <= jiff::Timestamp::now();
@@ -436,11 +436,11 @@ fn answer(
                 if is_resolved { "resolved" } else { "active" }.to_owned(),
             );
         }
-        // Opsgenie: an existing alert is acknowledged or closed.
+        // Opsgenie: acknowledge or close an existing alert.
         _ => {
             let (alias, action) = path
                 .strip_prefix("/v2/alerts/")
-                .and_then(|it| it.split_once('/'))
+                .and_then(|rest| rest.split_once('/'))
                 .unwrap_or_default();
             let is_known =
                 stored_before.contains_key(alias) && ["acknowledge", "close"].contains(&action);
@@ -455,38 +455,36 @@ fn answer(
     Ok(json!({}))
 }
 
-/// Each preset sends the whole life of one finding to `answer`, a fake of its service. The fake
-/// keeps its messages or incidents in `stored`. Until the finding is resolved, each event must
-/// update the same entry. Only Slack adds further entries, as replies in the thread.
+/// Runs a finding's full lifecycle against each mock service. Every event through resolution must
+/// update the same entry. Only Slack creates additional entries, as thread replies.
 #[tokio::test]
-async fn finding_is_one_message_or_incident() {
+async fn finding_lifecycle_updates_a_single_message() {
     let mut text = String::new();
     for name in ["slack", "telegram", "pagerduty", "opsgenie", "alertmanager"] {
         let stored = Arc::new(Mutex::new(BTreeMap::new()));
         let was_sent = Arc::new(AtomicBool::new(false));
-        let (keep, sent) = (stored.clone(), was_sent.clone());
+        let (server_stored, sent) = (stored.clone(), was_sent.clone());
         let url = testing::serve(0, move |request, body| {
             sent.store(true, Ordering::SeqCst);
-            let answered = answer(
+            let result = mock_service(
                 request,
                 &serde_json::from_str(body).unwrap(),
-                &mut keep.lock().unwrap(),
+                &mut server_stored.lock().unwrap(),
             );
-            answered.map_or_else(
+            result.map_or_else(
                 |error| (StatusCode::BAD_REQUEST, error).into_response(),
-                |it| Json(it).into_response(),
+                |response| Json(response).into_response(),
             )
         });
         let preset = all().iter().find(|preset| preset.name == name).unwrap();
         let (_secrets, receivers) = from_example(preset, &url, &[]);
         let notifier = receivers.get("test").unwrap();
 
-        // One finding has two alerts, and is then open, acknowledged and resolved. `reference` is
-        // the service's ID of its message.
+        // Send two alerts, followed by the open, acknowledged and resolved events.
         let mut reference = None;
         writeln!(text, "{name}").unwrap();
         for event in [NotificationEvent::Alert].into_iter().chain(events()) {
-            // Acknowledgements and resolutions are also replies in the thread of the message.
+            // Acknowledgments and resolutions are also posted as thread replies.
             let is_reply = !matches!(event, NotificationEvent::Alert | NotificationEvent::Open);
             let thread = reference.clone().filter(|_| is_reply);
             let notification = Notification {
@@ -509,14 +507,14 @@ async fn finding_is_one_message_or_incident() {
             writeln!(
                 text,
                 "  {}: {}",
-                crate::message::event(&notification.event),
+                crate::message::event_name(&notification.event),
                 stored.join(", ")
             )
             .unwrap();
         }
 
-        // The finding recurs after it was resolved. Only Telegram gives it a new reference, because
-        // it sends a new message and has no threads. Slack replies in the old thread.
+        // The finding recurs after being resolved. Slack replies in the existing thread. Telegram
+        // has no threads, so it alone returns a new reference.
         let notification = Notification {
             thread: reference.clone(),
             ..examples::finding()
@@ -544,9 +542,9 @@ async fn finding_is_one_message_or_incident() {
         }
     }
 
-    // Each line has an event, and then all that the service stores after it. For Slack and
-    // Telegram, that is the first line of each message with its status in brackets. Commas separate
-    // the messages. `again` counts the entries after the finding has recurred.
+    // Each line shows an event and the service's state afterward. Slack and Telegram messages
+    // appear as `first line [status]`, separated by commas. `again` is the entry count after the
+    // finding recurs.
     expect_test::expect![[r#"
         slack
           alert: Warning: Read sensitive file on web-1 (5 alerts) []
@@ -609,11 +607,10 @@ async fn alertmanager_has_one_alert_for_each_open_finding_with_server() {
     };
     let [alert, .., resolved] = events();
 
-    // A delivery returns a reference, which the next notification of the same finding gets.
+    // Each delivery's reference is passed to the finding's next notification.
     let mut references = BTreeMap::new();
 
-    // Findings 1 and 2 have the same rule and host. Each step has the number of a finding, its
-    // event, and how many alerts Alertmanager must have afterwards.
+    // (finding, event, expected active alerts). Both findings have the same rule and host.
     for (number, event, active) in [
         (1, &alert, 1),
         (1, &alert, 1),
@@ -677,7 +674,7 @@ async fn ntfy_publishes_the_message_with_server() {
     );
 }
 
-/// Tests `otlp_logs`, `otlp_traces` against a real server (the collector Rotel).
+/// Tests `otlp_logs`, `otlp_traces` against a real server (the Rotel collector).
 #[tokio::test]
 async fn collector_accepts_logs_and_traces_with_server() {
     let (port, grpc_port) = (free_port(), free_port());
@@ -688,7 +685,7 @@ async fn collector_accepts_logs_and_traces_with_server() {
         return;
     };
     for kind in ["otlp_logs", "otlp_traces"] {
-        testing::store(
+        testing::store_examples(
             &*archive(kind, &format!("url: 'http://127.0.0.1:{port}'")),
             [1, 2],
         )
@@ -696,7 +693,7 @@ async fn collector_accepts_logs_and_traces_with_server() {
         .unwrap();
     }
 
-    // The collector rejects the format of another preset, so its acceptance above proves something.
+    // As a control, check that the collector rejects another preset's format.
     let other = archive(
         "victorialogs",
         &format!("url: 'http://127.0.0.1:{port}/v1/logs'"),
@@ -709,8 +706,8 @@ async fn collector_accepts_logs_and_traces_with_server() {
 
 /// Tests `clickhouse` against the real server.
 ///
-/// The test creates a simpler table than the documented one, because Debian's ClickHouse lacks some
-/// of its column types. The tests of the history use the documented table.
+/// This uses a simplified table because Debian's ClickHouse doesn't support all of the documented
+/// column types. The history tests cover the documented table.
 #[tokio::test]
 async fn clickhouse_replaces_repeated_alerts_with_server() {
     let directory = tempfile::tempdir().unwrap();
@@ -743,7 +740,7 @@ async fn clickhouse_replaces_repeated_alerts_with_server() {
         );
     };
 
-    // A wrong password and a missing table are errors after which the alerts are sent again.
+    // A wrong password and a missing table are both retryable.
     check(archive.store(&alerts).await.unwrap_err(), "Wrong password");
     fs::write(&password, "right").unwrap();
     check(
@@ -751,7 +748,7 @@ async fn clickhouse_replaces_repeated_alerts_with_server() {
         "falco doesn't exist",
     );
 
-    // The table is created, and the same batch is stored twice.
+    // Create the table and store the same batch twice.
     let client: HttpOptions = serde_json::from_value(json!({
         "url": format!("http://127.0.0.1:{port}"), "basic_auth": {"username": "default", "password_file": password},
     }))
@@ -775,15 +772,15 @@ async fn clickhouse_replaces_repeated_alerts_with_server() {
         assert_eq!(archive.store(&alerts).await.unwrap(), []);
     }
 
-    // The batch fails while the server is down, and succeeds after a restart. The empty text
-    // accepts any error message.
+    // The batch fails (with any error message) while the server is down, and succeeds after a
+    // restart.
     drop(server);
     check(archive.store(&alerts).await.unwrap_err(), "");
     let _server = Server::start("clickhouse-server", [&config], port).unwrap();
     assert_eq!(archive.store(&alerts).await.unwrap(), []);
 
-    // Despite three successful requests, each alert is one row. The table replaces rows with the
-    // same time and ID, and `FINAL` makes the query apply that.
+    // After three successful inserts, there is still one row per alert. The table deduplicates by
+    // time and ID, and `FINAL` applies that at query time.
     let rows =
         query("SELECT alert_id, tags, rule FROM falco FINAL ORDER BY alert_id".to_owned()).await;
     let row = |sequence| {
@@ -797,7 +794,7 @@ async fn clickhouse_replaces_repeated_alerts_with_server() {
 
 /// Tests `influxdb` against the real server (version 1).
 ///
-/// The server of Debian has only the API of version 1.
+/// Debian's package only supports the v1 API.
 #[tokio::test]
 async fn influxdb_stores_each_alert_once_with_server() {
     let directory = tempfile::tempdir().unwrap();
@@ -839,7 +836,7 @@ async fn influxdb_stores_each_alert_once_with_server() {
         &format!("url: 'http://127.0.0.1:{port}/write?db=falco'"),
     );
 
-    // The second alert has characters that are special in the line protocol of InfluxDB.
+    // The second alert contains line protocol special characters.
     let alert = examples::archived(1);
     let hostile = Alert {
         rule: "a, b=\"c\\".into(),
@@ -854,9 +851,8 @@ async fn influxdb_stores_each_alert_once_with_server() {
         },
     ];
 
-    // A repeated batch adds no rows, and the special characters arrive unchanged. Only the
-    // backslash of the rule has become a slash, because the line protocol has no escape for a
-    // backslash in a tag.
+    // Resending a batch adds no rows, and special characters round-trip. The exception is the
+    // rule's backslash, which becomes a slash because it can't be escaped in a tag.
     for _ in 0..2 {
         assert_eq!(archive.store(&alerts).await.unwrap(), []);
     }
@@ -870,10 +866,10 @@ async fn influxdb_stores_each_alert_once_with_server() {
     );
 }
 
-/// For each receiver, the JSON pointers at which our body must equal that of falcosidekick, because
-/// its users rely on these values. Deliberate differences are not listed: names, icons, the format
-/// of times (RFC 3339 here), and the layout of messages that begin with a summary.
-const COMPATIBLE: [(&str, &str); 13] = [
+/// The JSON pointers where each receiver's body must match falcosidekick's, because its users
+/// depend on those values. Intentional differences are left out: names, icons, timestamp formats
+/// (we use RFC 3339), and the layout of messages that start with a summary.
+const COMPATIBLE_POINTERS: [(&str, &str); 13] = [
     ("slack", "/attachments/0/color"),
     (
         "mattermost",
@@ -909,7 +905,7 @@ const COMPATIBLE: [(&str, &str); 13] = [
 
 #[tokio::test]
 #[ignore = "needs private data"]
-async fn payloads_agree_with_falcosidekick() {
+async fn payloads_match_falcosidekick() {
     let default = concat!(env!("CARGO_MANIFEST_DIR"), "/../../.compat-data");
     let directory =
         std::env::var_os("TIERCEL_COMPAT_DIR").map_or_else(|| default.into(), PathBuf::from);
@@ -921,9 +917,9 @@ async fn payloads_agree_with_falcosidekick() {
         ));
     };
 
-    // The file has an input alert, and what falcosidekick sends for it to each service.
-    let facts: Value = serde_json::from_str(&text).unwrap();
-    let alert = Arc::new(Alert::from_falco_json(&facts["input"].to_string()).unwrap());
+    // The fixture contains an input alert and falcosidekick's payload for each service.
+    let fixture: Value = serde_json::from_str(&text).unwrap();
+    let alert = Arc::new(Alert::from_falco_json(&fixture["input"].to_string()).unwrap());
     let notification = |content| Notification {
         content,
         ..examples::finding()
@@ -938,15 +934,12 @@ async fn payloads_agree_with_falcosidekick() {
         ..finding
     };
 
-    // Each receiver sends the same alert. Its body must agree at the JSON pointers in `COMPATIBLE`.
-    // A receiver is either a notifier or an archive, and the server records its request as a pair
-    // of head and body.
     let mut differences = String::new();
-    for (name, pointers) in COMPATIBLE {
+    for (name, pointers) in COMPATIBLE_POINTERS {
         let kind = crate::registry::kinds()
             .find(|kind| kind.name() == name)
             .unwrap();
-        let (url, seen) = serve();
+        let (url, requests) = serve();
         let (_secrets, receivers) = from_example(kind, &url, &[]);
         if let Some(notifier) = receivers.get("test") {
             crate::Notifier::deliver(notifier, &notification(Content::Finding(finding.clone())))
@@ -966,11 +959,11 @@ async fn payloads_agree_with_falcosidekick() {
                 .await
                 .unwrap();
         }
-        let sent: Value = serde_json::from_str(&seen.lock().unwrap().pop().unwrap().1).unwrap();
-        let expected = &facts["cases"][name]["expect"];
+        let sent: Value = serde_json::from_str(&requests.lock().unwrap().pop().unwrap().1).unwrap();
+        let expected = &fixture["cases"][name]["expect"];
         for pointer in pointers.split_whitespace() {
             let (sent, expected) = (sent.pointer(pointer), expected.pointer(pointer));
-            if !agree(
+            if !is_compatible(
                 sent.unwrap_or(&Value::Null),
                 expected.unwrap_or(&Value::Null),
             ) {
@@ -985,9 +978,9 @@ async fn payloads_agree_with_falcosidekick() {
     assert_eq!(differences, "");
 }
 
-/// Whether our value matches that of falcosidekick. In a list of fields, we may use another order,
-/// add fields, and format times differently.
-fn agree(sent: &Value, expected: &Value) -> bool {
+/// Whether our value is compatible with falcosidekick's. Field lists may be reordered, include
+/// extra fields, and format timestamps differently.
+fn is_compatible(sent: &Value, expected: &Value) -> bool {
     match (sent, expected) {
         (Value::Array(sent), Value::Array(expected)) => {
             let is_time = |value: &Value| value["title"] == "time";
@@ -1004,9 +997,7 @@ fn preset(name: &str) -> &'static Preset {
     all().iter().find(|preset| preset.name == name).unwrap()
 }
 
-/// Sends an example to a server that replies with `response`, and returns the result of the
-/// delivery.
-async fn answered(preset: &Preset, response: &'static str) -> Result<(), String> {
+async fn deliver_with_response(preset: &Preset, response: &'static str) -> Result<(), String> {
     let url = testing::serve(0, move |_, _| response.into_response());
     let (_secrets, receivers) = from_example(preset, &url, &[]);
     let result = match receivers.get("test") {
@@ -1023,10 +1014,10 @@ async fn answered(preset: &Preset, response: &'static str) -> Result<(), String>
     result.map_err(|error| error.to_string())
 }
 
-/// Each case has a preset, a successful response and a failed response, both from the documentation
-/// of the service. The reason of each failure is `why`, which must appear in the error.
+/// The success and failure responses come from each service's documentation. Every failure uses
+/// `why` as its reason, which must appear in the error.
 #[tokio::test]
-async fn failure_in_a_response_with_status_200_is_a_failure() {
+async fn detects_errors_in_200_responses() {
     let cases = [
         ("clickhouse", "", "Code: 60. DB::Exception: why"),
         ("datadog", r#"{"status": "ok"}"#, r#"{"errors": ["why"]}"#),
@@ -1090,16 +1081,20 @@ async fn failure_in_a_response_with_status_200_is_a_failure() {
     ];
 
     // The cases cover exactly the presets that look for errors in responses.
-    let with_errors = all().iter().filter(|preset| !preset.file.error.is_empty());
+    let with_error_template = all().iter().filter(|preset| !preset.file.error.is_empty());
     assert!(
-        with_errors
+        with_error_template
             .map(|preset| preset.name)
             .eq(cases.map(|(name, ..)| name))
     );
     for (name, success, failure) in cases {
-        assert_eq!(answered(preset(name), success).await, Ok(()), "{name}");
+        assert_eq!(
+            deliver_with_response(preset(name), success).await,
+            Ok(()),
+            "{name}"
+        );
         assert!(
-            answered(preset(name), failure)
+            deliver_with_response(preset(name), failure)
                 .await
                 .is_err_and(|error| error.contains("why")),
             "{name}"
@@ -1110,18 +1105,18 @@ async fn failure_in_a_response_with_status_200_is_a_failure() {
     for (name, ..) in cases {
         for response in ["", "{}", "OK"] {
             assert_eq!(
-                answered(preset(name), response).await,
+                deliver_with_response(preset(name), response).await,
                 Ok(()),
                 "{name}: {response}"
             );
         }
     }
 
-    // A response of the wrong shape is a failure, and so is the login page of a proxy.
-    let nonsense = answered(preset("openobserve"), r#"{"status": 200}"#).await;
-    assert!(nonsense.is_err_and(|error| error.contains("an unexpected response")));
+    // A malformed response is a failure, as is a proxy's login page.
+    let malformed = deliver_with_response(preset("openobserve"), r#"{"status": 200}"#).await;
+    assert!(malformed.is_err_and(|error| error.contains("an unexpected response")));
     for preset in all() {
-        let result = answered(preset, "\n<!DOCTYPE html><title>Log in</title>").await;
+        let result = deliver_with_response(preset, "\n<!DOCTYPE html><title>Log in</title>").await;
         assert!(
             result.is_err_and(|error| error.contains("a web page")),
             "{}",
@@ -1131,20 +1126,19 @@ async fn failure_in_a_response_with_status_200_is_a_failure() {
 }
 
 #[tokio::test]
-async fn group_has_the_labels_that_its_findings_share() {
+async fn group_uses_only_shared_labels() {
     let mut notification = examples::group();
     let Content::Group(group) = &mut notification.content else {
-        unreachable!("it is a group")
+        unreachable!("the example is a group")
     };
 
-    // The group has findings on two resources, but contains the alert of only one. That alert gets
-    // two fields with the value `a`. The custom field `cluster` is shared by all findings, but the
-    // name of a pod is not, and so must not become a label of the group.
+    // The group spans two resources but only includes an alert for one. The custom `cluster` field
+    // is shared by all findings. The pod name isn't, so it must not become a group label.
     let fields = &mut Arc::make_mut(&mut group.spreads[0].example.as_mut().unwrap().alert).fields;
     *fields = ["cluster", "k8s.pod.name"]
         .map(|name| (name.into(), tiercel_alert::FieldValue::Text("a".into())))
         .into();
-    let (url, seen) = serve();
+    let (url, requests) = serve();
     let (_secrets, receivers) = from_example(
         preset("alertmanager"),
         &url,
@@ -1154,9 +1148,9 @@ async fn group_has_the_labels_that_its_findings_share() {
         .await
         .unwrap();
 
-    // The body is an array with one alert. Its source and tags are those of the example alert.
+    // The source and tags come from the example alert.
     let labels =
-        serde_json::from_str::<Value>(&seen.lock().unwrap()[0].1).unwrap()[0]["labels"].take();
+        serde_json::from_str::<Value>(&requests.lock().unwrap()[0].1).unwrap()[0]["labels"].take();
     let found =
         ["cluster", "eventsource", "tags", "k8s_pod_name"].map(|name| labels[name].as_str());
     assert_eq!(
@@ -1166,23 +1160,23 @@ async fn group_has_the_labels_that_its_findings_share() {
 }
 
 #[tokio::test]
-async fn label_that_fails_is_left_out_and_reported() {
-    let (url, seen) = serve();
+async fn failed_label_is_omitted_and_reported() {
+    let (url, requests) = serve();
     let labels = "labels: {team: '{{ rule.unknown() if tiercel.alert_id is endingwith(\"-7\") }}'}";
     let loki = archive("loki", &format!("url: '{url}', {labels}"));
-    testing::store(&*loki, [6]).await.unwrap();
+    testing::store_examples(&*loki, [6]).await.unwrap();
     assert_eq!(loki.take_warning(), None);
-    testing::store(&*loki, [7]).await.unwrap();
-    assert_eq!(seen.lock().unwrap().len(), 2);
+    testing::store_examples(&*loki, [7]).await.unwrap();
+    assert_eq!(requests.lock().unwrap().len(), 2);
     assert!(
         loki.take_warning()
             .unwrap()
-            .starts_with("the template for `team` has failed")
+            .starts_with("skipped the `team` template because it failed")
     );
 }
 
 #[test]
-fn template_that_an_own_body_leaves_out_is_an_error() {
+fn rejects_template_unused_by_custom_body() {
     for (name, key, value, used) in [
         ("slack", "title", "a", "title"),
         ("teams", "text", "a", "text"),
@@ -1208,13 +1202,13 @@ fn template_that_an_own_body_leaves_out_is_an_error() {
 }
 
 #[tokio::test]
-async fn values_in_an_own_body_are_escaped_for_the_service() {
-    let (url, seen) = serve();
+async fn custom_body_escapes_values() {
+    let (url, requests) = serve();
     let body = "body: '[{{ output }}, {{ output_fields.a }}, {{ hostname }}, {{ alert.output }}]'";
     let (_secrets, receivers) = from_example(preset("teams"), &url, &[body]);
     let mut notification = examples::finding();
     let Content::Finding(finding) = &mut notification.content else {
-        unreachable!("it is a finding")
+        unreachable!("the example is a finding")
     };
     let alert = Arc::make_mut(&mut finding.alert);
     (alert.output, alert.hostname) = ("[a](b)".into(), "*c*".into());
@@ -1222,30 +1216,28 @@ async fn values_in_an_own_body_are_escaped_for_the_service() {
     crate::Notifier::deliver(receivers.get("test").unwrap(), &notification)
         .await
         .unwrap();
-    let body: Value = serde_json::from_str(&seen.lock().unwrap()[0].1).unwrap();
+    let body: Value = serde_json::from_str(&requests.lock().unwrap()[0].1).unwrap();
     assert_eq!(body, json!([r"\[a\](b)", r"\<d\>", r"\*c\*", "[a](b)"]));
 }
 
-/// `testing::store` sends the example alerts with the listed numbers, which are all from `web-1`.
-/// `last` removes the newest request that the server has seen, and returns its body. In the format
-/// strings, four braces stand for the two braces of a template.
 #[tokio::test]
 async fn labels_and_bodies_can_be_overridden() {
-    let (url, seen) = serve();
-    let last = || serde_json::from_str::<Value>(&seen.lock().unwrap().pop().unwrap().1).unwrap();
+    let (url, requests) = serve();
+    let pop_body =
+        || serde_json::from_str::<Value>(&requests.lock().unwrap().pop().unwrap().1).unwrap();
 
-    // Labels can be removed with an empty text, replaced and added.
+    // Labels can be added, replaced, or removed with an empty string.
     let labels = r#"labels: {tags: '', hostname: 'on {{ hostname }}', uid: "{{ output_fields['user.loginuid'] }}"}"#;
-    testing::store(&*archive("loki", &format!("url: '{url}', {labels}")), [1])
+    testing::store_examples(&*archive("loki", &format!("url: '{url}', {labels}")), [1])
         .await
         .unwrap();
     expect_test::expect![[
         r#"{"hostname":"on web-1","priority":"Warning","rule":"Read sensitive file","source":"syscall","uid":"1000"}"#
     ]]
-    .assert_eq(&last()["streams"][0]["stream"].to_string());
+    .assert_eq(&pop_body()["streams"][0]["stream"].to_string());
 
-    // The body of an archive is rendered for the whole batch.
-    testing::store(
+    // An archive's body is rendered once per batch.
+    testing::store_examples(
         &*archive(
             "loki",
             &format!("url: '{url}', body: '{{{{ alerts | length }}}}'"),
@@ -1254,9 +1246,9 @@ async fn labels_and_bodies_can_be_overridden() {
     )
     .await
     .unwrap();
-    assert_eq!(last(), 2);
+    assert_eq!(pop_body(), 2);
 
-    // The body of a notifier can use the options of its preset.
+    // A notifier's body can use the preset's options.
     let (_secrets, receivers) = from_example(
         preset("pagerduty"),
         &url,
@@ -1265,10 +1257,10 @@ async fn labels_and_bodies_can_be_overridden() {
     crate::Notifier::deliver(receivers.get("test").unwrap(), &examples::finding())
         .await
         .unwrap();
-    assert_eq!(last(), json!(["pagerduty-key", "Read sensitive file"]));
+    assert_eq!(pop_body(), json!(["pagerduty-key", "Read sensitive file"]));
 
-    // The body of a `webhook` is rendered for each alert of the batch.
-    testing::store(
+    // A `webhook` body is rendered once per alert.
+    testing::store_examples(
         &*archive(
             "webhook",
             &format!("url: '{url}', batch_size: 2, body: '{{{{ hostname }}}}'"),
@@ -1277,19 +1269,19 @@ async fn labels_and_bodies_can_be_overridden() {
     )
     .await
     .unwrap();
-    assert_eq!(last(), json!(["web-1", "web-1"]));
+    assert_eq!(pop_body(), json!(["web-1", "web-1"]));
 
-    // `cloudevents` sends one request for each alert. `last` returns the second one first.
-    testing::store(&*archive("cloudevents", &format!("url: '{url}'")), [1, 2])
+    // `cloudevents` sends one request per alert. They are popped in reverse order.
+    testing::store_examples(&*archive("cloudevents", &format!("url: '{url}'")), [1, 2])
         .await
         .unwrap();
     assert_eq!(
-        [last()["id"].take(), last()["id"].take()],
-        [2, 1].map(|it| examples::archived(it).alert_id.to_string())
+        [pop_body()["id"].take(), pop_body()["id"].take()],
+        [2, 1].map(|sequence| examples::archived(sequence).alert_id.to_string())
     );
 }
 
-/// Returns the keys and types in a body.
+/// Replaces every string with a placeholder, so that bodies can be compared structurally.
 fn shape(value: &Value) -> Value {
     match value {
         Value::Object(entries) => entries
@@ -1304,8 +1296,8 @@ fn shape(value: &Value) -> Value {
 
 /// Tests `alertmanager_webhook` against what the real Alertmanager sends for the same alert.
 #[tokio::test]
-async fn webhook_has_the_body_of_alertmanager_with_server() {
-    let (url, seen) = serve();
+async fn webhook_body_matches_alertmanager_with_server() {
+    let (url, requests) = serve();
     let directory = tempfile::tempdir().unwrap();
     let (path, port) = (directory.path().display(), free_port());
     let config = json!({
@@ -1320,8 +1312,7 @@ async fn webhook_has_the_body_of_alertmanager_with_server() {
         return;
     };
 
-    // `send` returns the head and the body of the request that our preset makes. Alertmanager gets
-    // the labels and annotations of our body as an alert, and calls the webhook.
+    // Post our labels and annotations to Alertmanager, and wait for it to call the webhook.
     let ours: Value = serde_json::from_str(
         &send(preset("alertmanager_webhook"), &examples::finding())
             .await
@@ -1336,16 +1327,16 @@ async fn webhook_has_the_body_of_alertmanager_with_server() {
     let alert = json!([{"labels": ours["alerts"][0]["labels"], "annotations": ours["alerts"][0]["annotations"]}]);
     client.send(client.post().json(&alert)).await.unwrap();
     let deadline = std::time::Instant::now() + std::time::Duration::from_secs(60);
-    while seen.lock().unwrap().is_empty() {
+    while requests.lock().unwrap().is_empty() {
         assert!(
             std::time::Instant::now() < deadline,
-            "Alertmanager sends nothing"
+            "timed out waiting for the Alertmanager webhook"
         );
         tokio::time::sleep(std::time::Duration::from_millis(50)).await;
     }
 
-    // Both bodies have the same keys and types, and the same values at the keys below.
-    let theirs: Value = serde_json::from_str(&seen.lock().unwrap()[0].1).unwrap();
+    // The bodies must have the same structure, and identical values for these keys.
+    let theirs: Value = serde_json::from_str(&requests.lock().unwrap()[0].1).unwrap();
     assert_eq!(shape(&ours), shape(&theirs));
     for key in [
         "/version",
@@ -1358,7 +1349,7 @@ async fn webhook_has_the_body_of_alertmanager_with_server() {
         assert_eq!(ours.pointer(key), theirs.pointer(key), "{key}");
     }
 
-    // For a group, our body has the labels of the group and counts the seven omitted findings.
+    // A group's body includes its labels and counts the seven omitted findings.
     let group: Value = serde_json::from_str(
         &send(preset("alertmanager_webhook"), &examples::group())
             .await
@@ -1370,7 +1361,7 @@ async fn webhook_has_the_body_of_alertmanager_with_server() {
         (&json!({"hostname": "web-1"}), &json!(7))
     );
 
-    // The group has no alert for its second finding, so that one gets a substitute text.
+    // The second finding has no example alert, so its description is synthesized.
     assert_eq!(
         group["alerts"][1]["annotations"]["description"],
         "Read sensitive file on web-2"

@@ -1,4 +1,4 @@
-//! Sends alerts and notifications to services that limit their requests.
+//! Splits alerts and notifications into requests that fit a service's limits.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -21,37 +21,37 @@ use crate::message::document;
 use crate::options::{BuiltReceiver, Mode};
 use crate::{Archive, Batching, DeliveryError, Notifier, Receiver, RejectedAlert};
 
-/// Time limit of a batch. Each request has a limit of its own.
+/// Timeout for a whole batch. Each request also has its own timeout.
 const BATCH_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// The size of a batch is limited to the items that fill this many requests.
+/// Caps a batch at this many full requests.
 const BATCH_REQUESTS_MAX: usize = 100;
 
-/// The default number of alerts in one stored object. They take about 20 MiB of memory, and the
-/// largest permitted number takes five times as much.
+/// Default number of alerts per stored object. A batch of this size takes about 20 MiB of memory,
+/// and the largest allowed batch takes five times as much.
 const OBJECT_ALERTS_DEFAULT: usize = 10_000;
 const OBJECT_ALERTS_MAX: usize = 50_000;
 
-/// How long alerts wait for an object by default. A failure of an object store shows only when an
-/// object is written, and operators should see it within a minute.
+/// Default flush interval. Object store failures surface only on writes, and operators should see
+/// them within a minute.
 pub(crate) const OBJECT_INTERVAL_DEFAULT: Duration = Duration::from_secs(30);
 const OBJECT_INTERVAL_MAX: Duration = Duration::from_secs(3_600);
 
-/// An alert or a notification, in the form in which a [`Service`] sends it.
+/// An alert or notification, ready for a [`Service`] to send.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) struct Item {
     pub(crate) id: String,
     pub(crate) at: UnixMillis,
     pub(crate) json: String,
     pub(crate) alert: Arc<Alert>,
-    /// A key that all alerts of a finding share.
+    /// Shared by all alerts in a finding.
     pub(crate) key: String,
     /// Whether the item comes from [`Archive::store_out_of_order`].
     is_out_of_order: bool,
 }
 
 impl Item {
-    fn of(alert: &ArchiveAlert) -> Self {
+    fn from_alert(alert: &ArchiveAlert) -> Self {
         Self {
             id: alert.alert_id.to_string(),
             at: alert.received_at,
@@ -62,7 +62,7 @@ impl Item {
         }
     }
 
-    fn of_notification(notification: &Notification) -> Self {
+    fn from_notification(notification: &Notification) -> Self {
         Self {
             id: notification.key.to_string(),
             at: notification.created_at,
@@ -73,28 +73,27 @@ impl Item {
         }
     }
 
-    /// Returns the JSON document with the additional key `uuid`, which consumers of falcosidekick
-    /// expect.
+    /// Returns the JSON document with an added `uuid` key, which falcosidekick consumers expect.
     pub(crate) fn json_with_uuid(&self) -> String {
         self.json
             .replacen('{', &format!("{{\"uuid\":\"{}\",", uuid(&self.id)), 1)
     }
 
-    /// Returns the name of the object that starts with this item. A repeated batch starts with the
-    /// same item, even if its size differs, and so replaces the object of the first attempt.
+    /// Returns the name of the object that starts with this item. A retried batch starts with the
+    /// same item even if its size differs, so it overwrites the earlier object.
     pub(crate) fn object_name(&self) -> String {
         let suffix = if self.is_out_of_order { "-single" } else { "" };
         format!("{}{suffix}", self.id)
     }
 }
 
-/// Derives a UUID from the IDs of items, so that it is the same in all attempts and on all members.
+/// Derives a UUID from item IDs, so it is stable across attempts and members.
 pub(crate) fn uuid(ids: &str) -> Uuid {
     Uuid::new_v5(&Uuid::nil(), ids.as_bytes())
 }
 
-/// Joins JSON documents to an array. If `items_max` is 1, it returns the only document as it is.
-pub(crate) fn documents(documents: &[String], items_max: usize) -> String {
+/// Joins JSON documents into an array. If `items_max` is 1, returns the single document unchanged.
+pub(crate) fn join_documents(documents: &[String], items_max: usize) -> String {
     if items_max > 1 {
         format!("[{}]", documents.join(","))
     } else {
@@ -102,7 +101,7 @@ pub(crate) fn documents(documents: &[String], items_max: usize) -> String {
     }
 }
 
-/// An item that the service did not accept, although it accepted the request.
+/// An item that failed in an otherwise successful request.
 #[derive(Debug)]
 pub(crate) struct ItemError {
     /// The position of the item in the request.
@@ -111,20 +110,20 @@ pub(crate) struct ItemError {
     pub(crate) retryable: bool,
 }
 
-/// A service that accepts several items in a request, within the limits that its constants give.
+/// A service that accepts multiple items per request. The constants are its per-request limits.
 pub(crate) trait Service: fmt::Debug + Send + Sync + 'static {
     const ITEMS_MAX: usize = usize::MAX;
-    /// Limit for the JSON of all items.
+    /// Maximum combined size of the items' JSON.
     const BYTES_MAX: usize;
-    /// Longest time between the first and the last item.
+    /// Maximum time between the first and last item.
     const SPAN_MS_MAX: u64 = u64::MAX;
-    /// The value of [`Archive::gets_earlier_alerts`].
-    const GETS_EARLIER_ALERTS: bool = true;
+    /// The value of [`Archive::wants_backfill`].
+    const WANTS_BACKFILL: bool = true;
 
-    /// The destination without secrets.
+    /// Returns the destination, with secrets removed.
     fn target(&self) -> String;
 
-    /// The most items in one request. A service overrides this if the number is configurable.
+    /// Returns the maximum number of items per request. Override this if it is configurable.
     fn items_max(&self) -> usize {
         Self::ITEMS_MAX
     }
@@ -140,20 +139,19 @@ pub(crate) trait Service: fmt::Debug + Send + Sync + 'static {
         }
     }
 
-    /// Sends one request.
+    /// Sends one request and returns the items that failed.
     fn send<'a>(
         &'a self,
         items: &'a [Item],
     ) -> BoxFuture<'a, Result<Vec<ItemError>, DeliveryError>>;
 }
 
-/// A receiver that divides alerts and notifications into requests to a [`Service`].
+/// A receiver that splits alerts and notifications into requests to a [`Service`].
 #[derive(Debug)]
 pub(crate) struct BatchReceiver<S> {
     service: S,
-    /// The time and ID of each alert that the service has accepted since the start of the last
-    /// batch. A repeated batch leaves these alerts out, because most services do not detect
-    /// duplicates.
+    /// The timestamp and ID of each alert accepted since the start of the last batch. Retries skip
+    /// these alerts because most services don't deduplicate.
     accepted: Mutex<BTreeSet<(UnixMillis, String)>>,
 }
 
@@ -169,8 +167,8 @@ impl<S: Service> BatchReceiver<S> {
         }
     }
 
-    /// Sends items in as many requests as necessary, and adds the accepted ones to `accepted`.
-    /// Returns the items that were rejected for good, or fails if any item should be sent again.
+    /// Sends items in as many requests as needed and records successes in `accepted`. Returns the
+    /// permanently rejected items, or an error if any item needs a retry.
     async fn send(
         &self,
         mut items: Vec<Item>,
@@ -182,10 +180,7 @@ impl<S: Service> BatchReceiver<S> {
             .into_iter()
             .partition(|item| item.json.len() <= S::BYTES_MAX);
         let too_large = too_large.into_iter().map(|item| {
-            let reason = format!(
-                "{} bytes are more than the service accepts",
-                item.json.len()
-            );
+            let reason = format!("{} bytes exceeds the service's size limit", item.json.len());
             RejectedAlert {
                 alert_id: item.id,
                 reason,
@@ -194,8 +189,7 @@ impl<S: Service> BatchReceiver<S> {
         let mut rejected: Vec<_> = too_large.collect();
 
         let mut retry_reason = None;
-        for request in requests::<S>(&items, self.service.items_max()) {
-            // The service reports only the items that it has not accepted, each by its index.
+        for request in split_into_requests::<S>(&items, self.service.items_max()) {
             let mut errors = self.service.send(request).await?;
             for (index, item) in request.iter().enumerate() {
                 let position = errors.iter().position(|error| error.index == index);
@@ -220,7 +214,7 @@ impl<S: Service> BatchReceiver<S> {
 
         match retry_reason {
             Some(reason) => {
-                // The service has said that it did not accept the items that need a retry.
+                // The service explicitly reported these items as failed.
                 let may_have_arrived = false;
                 let error = anyhow::Error::msg(reason);
                 Err(DeliveryError::retryable(may_have_arrived, error))
@@ -230,8 +224,11 @@ impl<S: Service> BatchReceiver<S> {
     }
 }
 
-/// Splits items, which are in order of time, at the limits of a request.
-fn requests<S: Service>(mut items: &[Item], items_max: usize) -> impl Iterator<Item = &[Item]> {
+/// Splits chronologically sorted items into chunks that each fit in one request.
+fn split_into_requests<S: Service>(
+    mut items: &[Item],
+    items_max: usize,
+) -> impl Iterator<Item = &[Item]> {
     std::iter::from_fn(move || {
         let first = items.first()?;
         let mut bytes = 0;
@@ -263,14 +260,14 @@ impl<S: Service> Archive for BatchReceiver<S> {
         alerts: &'a [ArchiveAlert],
     ) -> BoxFuture<'a, Result<Vec<RejectedAlert>, DeliveryError>> {
         Box::pin(async {
-            // Alerts from before this batch will not be sent again, so they need not be remembered.
-            let start = alerts.iter().map(|alert| alert.received_at).min();
+            // Evict alerts older than this batch, since they won't be retried.
+            let oldest = alerts.iter().map(|alert| alert.received_at).min();
             let mut accepted = self.accepted.lock().await;
-            accepted.retain(|(at, _)| Some(*at) >= start);
+            accepted.retain(|(at, _)| Some(*at) >= oldest);
 
             let items = alerts
                 .iter()
-                .map(Item::of)
+                .map(Item::from_alert)
                 .filter(|item| !accepted.contains(&(item.at, item.id.clone())));
             let items = items.collect();
             self.send(items, &mut accepted).await
@@ -284,7 +281,7 @@ impl<S: Service> Archive for BatchReceiver<S> {
         Box::pin(async {
             let item = Item {
                 is_out_of_order: true,
-                ..Item::of(alert)
+                ..Item::from_alert(alert)
             };
             self.send(vec![item], &mut BTreeSet::new()).await
         })
@@ -294,8 +291,8 @@ impl<S: Service> Archive for BatchReceiver<S> {
         self.service.batching()
     }
 
-    fn gets_earlier_alerts(&self) -> bool {
-        S::GETS_EARLIER_ALERTS
+    fn wants_backfill(&self) -> bool {
+        S::WANTS_BACKFILL
     }
 }
 
@@ -305,7 +302,7 @@ impl<S: Service> Notifier for BatchReceiver<S> {
         notification: &'a Notification,
     ) -> BoxFuture<'a, Result<Option<Text>, DeliveryError>> {
         Box::pin(async {
-            let item = Item::of_notification(notification);
+            let item = Item::from_notification(notification);
             let mut rejected = self.send(vec![item], &mut BTreeSet::new()).await?;
             match rejected.pop() {
                 Some(rejected) => Err(DeliveryError::Permanent {
@@ -317,8 +314,8 @@ impl<S: Service> Notifier for BatchReceiver<S> {
     }
 }
 
-/// Makes any failed request retryable. This is for cloud services, which also respond with status
-/// 400 to wrong credentials and to throttled requests.
+/// Treats any request error as retryable. Cloud services return 400 even for bad credentials and
+/// throttling.
 pub(crate) fn retryable(error: RequestError) -> DeliveryError {
     let RequestError {
         retry_after,
@@ -332,7 +329,7 @@ pub(crate) fn retryable(error: RequestError) -> DeliveryError {
     }
 }
 
-/// Checks the option `batch_size` of a service for which it is the number of alerts in a request.
+/// Validates `batch_size` for services where it means alerts per request.
 pub(crate) fn request_size(
     size: Option<NonZeroUsize>,
     default: usize,
@@ -348,7 +345,7 @@ pub(crate) fn request_size(
     Ok(size)
 }
 
-/// Checks the options `batch_size` and `batch_interval` of an object store.
+/// Validates an object store's `batch_size` and `batch_interval` options.
 pub(crate) fn object_batching(
     size: Option<NonZeroUsize>,
     interval: Option<TimeSpan>,
@@ -361,7 +358,7 @@ pub(crate) fn object_batching(
         } else {
             "batch_interval"
         };
-        let reason = "only archives have batches".to_owned();
+        let reason = "requires `mode: archive`".to_owned();
         return Err(OptionError { key, reason });
     }
 
@@ -387,10 +384,10 @@ pub(crate) fn object_batching(
     })
 }
 
-/// Returns the key of the object with a batch, and its content: compressed JSON lines.
-pub(crate) fn object(prefix: &str, items: &[Item]) -> (String, Vec<u8>) {
+/// Returns a batch's object key and its content as compressed JSON Lines.
+pub(crate) fn encode_object(prefix: &str, items: &[Item]) -> (String, Vec<u8>) {
     // A key looks like `PREFIX/2026/11/23/10/ID.json.gz`.
-    let first = items.first().expect("a request has an item");
+    let first = items.first().expect("requests are never empty");
     let date = tiercel_state::rfc3339(first.at);
     let hour = &date[11..13];
     let date = date[..10].replace('-', "/");
@@ -403,9 +400,9 @@ pub(crate) fn object(prefix: &str, items: &[Item]) -> (String, Vec<u8>) {
 
     let mut content = GzEncoder::new(Vec::new(), Compression::default());
     for item in items {
-        writeln!(content, "{}", item.json).expect("memory can be written to");
+        writeln!(content, "{}", item.json).expect("writing to a Vec can't fail");
     }
-    (key, content.finish().expect("memory can be written to"))
+    (key, content.finish().expect("writing to a Vec can't fail"))
 }
 
 #[cfg(test)]
@@ -415,7 +412,7 @@ mod tests {
     use super::*;
     use crate::examples;
 
-    /// The number of alerts in each object.
+    /// A mock object store that records the number of alerts in each object.
     #[derive(Debug, Default)]
     struct Bucket(std::sync::Mutex<BTreeMap<String, usize>>);
 
@@ -433,13 +430,13 @@ mod tests {
             self.0
                 .lock()
                 .unwrap()
-                .insert(object("", items).0, items.len());
+                .insert(encode_object("", items).0, items.len());
             Box::pin(async { Ok(Vec::new()) })
         }
     }
 
     #[test]
-    fn batch_fits_into_the_time_limit_or_is_an_object() {
+    fn batching_depends_on_receiver_type_and_options() {
         let batching = |kind, options: &str| {
             let Batching {
                 alerts_max,
@@ -466,7 +463,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn alert_that_is_sent_again_replaces_no_object_and_is_not_skipped() {
+    async fn resent_alert_gets_its_own_object() {
         let archive = BatchReceiver {
             service: Bucket::default(),
             accepted: Mutex::default(),

@@ -1,4 +1,4 @@
-//! What all message brokers have in common: each alert is one message, and connections are kept.
+//! Shared code for message brokers. Each alert becomes one message, and connections are reused.
 
 use std::fmt;
 use std::path::PathBuf;
@@ -19,41 +19,41 @@ use crate::options::BuiltReceiver;
 use crate::{Archive, DeliveryError, Receiver, RejectedAlert};
 use tiercel_state::{ArchiveAlert, UnixMillis};
 
-/// Time limit of a batch, with a new connection.
+/// Timeout for a batch, including connection setup.
 const TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Time limit for connecting. It expires before the limit of the batch, so that a hanging
-/// connection attempt is reported as "nothing was delivered".
+/// Shorter than the batch timeout, so that a batch whose connection attempt hangs is reported as
+/// definitely not delivered.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Connections that were unused for longer are replaced, because brokers and firewalls close them
-/// without notice.
+/// Connections idle for longer than this are replaced, because brokers and firewalls silently close
+/// them.
 pub(super) const IDLE_MAX: Duration = Duration::from_secs(30);
 
-/// The limit of AMQP for routing keys. Longer subjects are cut, so that no rule name can block an
+/// The AMQP routing key limit. Longer subjects are truncated so that a rule name can't block an
 /// archive.
 const SUBJECT_BYTES_MAX: usize = 255;
 
-/// Options of all message brokers.
+/// Options shared by all message brokers.
 #[derive(Debug, Default, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, default)]
 pub(crate) struct BrokerOptions {
-    /// User name.
+    /// Username.
     username: Option<String>,
-    /// File that contains the password. It is read again for each connection.
+    /// File that contains the password. Reread for each connection.
     password_file: Option<PathBuf>,
-    /// Whether connections use TLS. Default: false.
+    /// Whether to use TLS. Default: false.
     tls: bool,
-    /// PEM file with the CA certificates to trust instead of the system's. It may also contain the
-    /// certificate of the server itself, for example a self-signed one.
+    /// PEM file with the CA certificates to trust instead of the system CAs. May also contain the
+    /// server's own certificate, such as a self-signed one.
     ca_file: Option<PathBuf>,
-    /// PEM file with the client certificate. It is read again for each connection.
+    /// PEM file with the client certificate. Reread for each connection.
     cert_file: Option<PathBuf>,
-    /// PEM file with the private key of the client certificate.
+    /// PEM file with the client certificate's private key.
     key_file: Option<PathBuf>,
 }
 
-/// The brokers of a cluster, and how connections to them are secured.
+/// A cluster's broker addresses, TLS configuration and credentials.
 pub(super) struct Brokers {
     pub(super) addresses: Vec<Endpoint>,
     pub(super) tls: Option<Arc<ClientConfig>>,
@@ -61,8 +61,8 @@ pub(super) struct Brokers {
 }
 
 impl BrokerOptions {
-    /// Validates the options and the broker addresses. `key` names the option that has the
-    /// addresses, for error messages.
+    /// Validates the options and broker addresses. `key` is the name of the address option, for
+    /// error messages.
     pub(super) fn brokers(
         self,
         key: &'static str,
@@ -87,7 +87,7 @@ impl BrokerOptions {
             });
         }
 
-        // The configuration of TLS is the same for all brokers.
+        // All brokers share one TLS configuration.
         let tls_options = TlsOptions {
             ca_file,
             cert_file,
@@ -102,7 +102,7 @@ impl BrokerOptions {
         let login = match (username, password_file) {
             (None, None) => None,
             (Some(username), Some(path)) => {
-                // This only checks the file. The password is read again for each connection.
+                // Fail early if the file is unreadable. It is reread for each connection.
                 read_secret(&path).map_err(|error| OptionError::new("password_file", error))?;
                 Some((username, path))
             }
@@ -134,7 +134,7 @@ impl Brokers {
         self.login.is_some()
     }
 
-    /// Reads the user name and the password.
+    /// Returns the username and the current password.
     pub(super) fn credentials(&self) -> anyhow::Result<Option<(String, String)>> {
         let Some((username, path)) = &self.login else {
             return Ok(None);
@@ -154,7 +154,7 @@ impl fmt::Display for Brokers {
 pub(super) struct Message {
     pub(super) alert_id: String,
     pub(super) received_at: UnixMillis,
-    /// The subject, topic or routing key, or the key of Kafka.
+    /// The subject, topic, routing key or Kafka record key.
     pub(super) subject: String,
     /// The alert as JSON.
     pub(super) document: String,
@@ -187,7 +187,7 @@ impl Message {
     }
 }
 
-/// A client of one kind of message broker.
+/// A client for one type of message broker.
 pub(super) trait Broker: Send + Sync + 'static {
     type Connection: Send;
 
@@ -195,8 +195,8 @@ pub(super) trait Broker: Send + Sync + 'static {
 
     fn connect(&self) -> impl Future<Output = anyhow::Result<Self::Connection>> + Send;
 
-    /// Publishes messages and waits until the broker has confirmed them. Returns the messages that
-    /// the broker will never accept.
+    /// Publishes messages and waits for the broker to confirm them. Returns the permanently
+    /// rejected messages.
     fn publish(
         &self,
         connection: &mut Self::Connection,
@@ -208,7 +208,7 @@ pub(super) trait Broker: Send + Sync + 'static {
 pub(super) struct BrokerArchive<B: Broker> {
     broker: B,
     subject: Template,
-    /// The connection of the last successful batch, and the time when it was used.
+    /// The connection from the last successful batch, and when it was last used.
     connection: Mutex<Option<(B::Connection, Instant)>>,
 }
 
@@ -222,14 +222,14 @@ impl<B: Broker> BrokerArchive<B> {
     }
 
     async fn connect(&self) -> anyhow::Result<B::Connection> {
-        let connected = tokio::time::timeout(CONNECT_TIMEOUT, self.broker.connect()).await;
-        let connected = connected
-            .unwrap_or_else(|_| Err(anyhow::anyhow!("the server did not respond in time")));
-        connected.with_context(|| format!("failed to connect to {}", self.broker.brokers()))
+        let result = tokio::time::timeout(CONNECT_TIMEOUT, self.broker.connect()).await;
+        let result =
+            result.unwrap_or_else(|_| Err(anyhow::anyhow!("the server did not respond in time")));
+        result.with_context(|| format!("failed to connect to {}", self.broker.brokers()))
     }
 
-    /// Publishes alerts over the previous connection, or over a new one if that was idle for too
-    /// long. Returns the alerts that were rejected for good.
+    /// Publishes alerts, reusing the previous connection unless it has been idle too long. Returns
+    /// the permanently rejected alerts.
     async fn publish(&self, alerts: &[ArchiveAlert]) -> Result<Vec<RejectedAlert>, DeliveryError> {
         let mut messages = Vec::new();
         let mut rejected = Vec::new();
@@ -243,9 +243,9 @@ impl<B: Broker> BrokerArchive<B> {
             }
         }
 
-        // The connection is put back only after a success, so every failure leads to a new one.
-        let kept = self.connection.lock().take();
-        let mut connection = match kept.filter(|(_, used_at)| used_at.elapsed() < IDLE_MAX) {
+        // The connection is put back only on success, so any failure forces a reconnect.
+        let cached = self.connection.lock().take();
+        let mut connection = match cached.filter(|(_, used_at)| used_at.elapsed() < IDLE_MAX) {
             Some((connection, _)) => connection,
             None => {
                 let may_have_arrived = false;
@@ -255,12 +255,12 @@ impl<B: Broker> BrokerArchive<B> {
             }
         };
 
-        let published = self.broker.publish(&mut connection, messages).await;
-        let published =
-            published.with_context(|| format!("failed to publish to {}", self.broker.brokers()));
+        let result = self.broker.publish(&mut connection, messages).await;
+        let result =
+            result.with_context(|| format!("failed to publish to {}", self.broker.brokers()));
         let may_have_arrived = true;
         let rejected_by_broker =
-            published.map_err(|error| DeliveryError::retryable(may_have_arrived, error))?;
+            result.map_err(|error| DeliveryError::retryable(may_have_arrived, error))?;
         rejected.extend(rejected_by_broker);
 
         *self.connection.lock() = Some((connection, Instant::now()));

@@ -1,5 +1,5 @@
-//! What `reqsign` needs to get credentials of AWS and Google: variables, files, our HTTP client,
-//! and `ring`.
+//! Adapters that `reqsign` needs to load AWS and Google credentials: environment variables, files,
+//! HTTP and cryptography.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -19,17 +19,17 @@ use rustls::pki_types::PrivatePkcs8KeyDer;
 use rustls::pki_types::pem::PemObject as _;
 use tiercel_http_client::{HttpOptions, read_text};
 
-/// The environment in which a receiver gets its credentials.
+/// The environment that a receiver loads its credentials from.
 #[derive(Clone)]
 pub(crate) struct Environment {
-    /// Environment variables that are not empty. Some are secrets.
+    /// Non-empty environment variables. May contain secrets.
     pub(crate) variables: HashMap<String, String>,
-    /// The CAs, proxy and time limit for requests to token servers.
+    /// The CAs, proxy and timeout for token requests.
     pub(crate) http: HttpOptions,
 }
 
 impl Environment {
-    pub(super) fn of_receiver(options: &HttpOptions) -> Self {
+    pub(super) fn for_receiver(options: &HttpOptions) -> Self {
         let variables = env::vars_os()
             .filter_map(|(name, value)| name.into_string().ok().zip(value.into_string().ok()));
 
@@ -56,8 +56,8 @@ impl Environment {
         self.variables.get(name).map(String::as_str)
     }
 
-    /// Returns this environment without the configured proxy. Metadata services need that, because
-    /// only this host can reach them.
+    /// Returns a copy without the configured proxy. Metadata services are reachable only from this
+    /// host.
     pub(super) fn without_proxy_url(&self) -> Self {
         Self {
             http: HttpOptions {
@@ -68,8 +68,8 @@ impl Environment {
         }
     }
 
-    /// Returns a context of `reqsign` that reads variables and files. It cannot send HTTP requests
-    /// or run programs.
+    /// Returns a `reqsign` context that can read variables and files, but can't send HTTP requests
+    /// or run commands.
     pub(super) fn context(&self) -> Context {
         let variables = StaticEnv {
             home_dir: self.variable("HOME").map(Into::into),
@@ -81,7 +81,7 @@ impl Environment {
             .with_crypto(Ring::default())
     }
 
-    /// Sends a request to a token server. Every status other than 2xx is an error.
+    /// Sends a request to a token server. Non-2xx responses are errors.
     pub(super) async fn send(&self, request: http::Request<Bytes>) -> anyhow::Result<String> {
         let (head, body) = request.into_parts();
         let options = HttpOptions {
@@ -96,24 +96,24 @@ impl Environment {
         Ok(read_text(client.send(request).await?).await?)
     }
 
-    /// Loads credentials from exactly one provider. The default chains of `reqsign` would continue
-    /// with another identity after an error.
+    /// Loads credentials from exactly one provider. The default `reqsign` chains would fall back to
+    /// another identity on error.
     pub(super) async fn load<P: ProvideCredential>(
         &self,
         provider: P,
     ) -> anyhow::Result<P::Credential> {
         let http = Arc::new(Http {
             environment: self.clone(),
-            failure: Mutex::default(),
+            last_error: Mutex::default(),
         });
-        let loaded = provider
+        let result = provider
             .provide_credential(&self.context().with_http_send(http.clone()))
             .await;
 
         // Prefer the original HTTP error, because the provider's own error has less detail.
-        let failure = http.failure.lock().take();
-        loaded
-            .map_err(|error| failure.unwrap_or_else(|| error.into()))?
+        let http_error = http.last_error.lock().take();
+        result
+            .map_err(|error| http_error.unwrap_or_else(|| error.into()))?
             .context("missing, incomplete or not supported")
     }
 }
@@ -126,23 +126,25 @@ impl fmt::Debug for Environment {
     }
 }
 
-/// A token, with the time until which it is used. Only one caller loads the next one.
+/// A cached token and its expiry. Only one caller refreshes it at a time.
 #[derive(Debug, Default)]
 pub(super) struct TokenCache(tokio::sync::Mutex<Option<(AccessToken, Instant)>>);
 
 impl TokenCache {
-    /// Returns the cached token, or else awaits `load`, which returns a new token and how long to
-    /// keep it.
+    /// Returns the cached token. On a miss, awaits `load` for a new token and its TTL.
     pub(super) async fn get(
         &self,
         load: impl Future<Output = anyhow::Result<(String, Duration)>>,
     ) -> anyhow::Result<String> {
         let mut cached = self.0.lock().await;
-        if let Some((token, _)) = cached.as_ref().filter(|(_, until)| Instant::now() < *until) {
+        if let Some((token, _)) = cached
+            .as_ref()
+            .filter(|(_, expires_at)| Instant::now() < *expires_at)
+        {
             return Ok(token.secret().clone());
         }
-        let (token, kept) = load.await?;
-        *cached = Some((AccessToken::new(token.clone()), Instant::now() + kept));
+        let (token, ttl) = load.await?;
+        *cached = Some((AccessToken::new(token.clone()), Instant::now() + ttl));
         Ok(token)
     }
 }
@@ -156,8 +158,8 @@ impl FileRead for Files {
         let text =
             text.map_err(|error| Error::config_invalid(format!("failed to read {path}: {error}")))?;
 
-        // Indentation is removed. The AWS command line accepts indented keys, but `reqsign` would
-        // read them as a continuation of the previous value.
+        // Strip indentation. The AWS CLI accepts indented keys, but `reqsign` would parse them as a
+        // continuation of the previous value.
         let lines = text.split_inclusive('\n');
         let lines = lines.map(|line| {
             if line.trim_start().starts_with("aws_") {
@@ -170,12 +172,12 @@ impl FileRead for Files {
     }
 }
 
-/// The HTTP client of a provider of credentials.
+/// A credential provider's HTTP client.
 #[derive(Debug)]
 struct Http {
     environment: Environment,
-    /// Why the last request failed. Some providers leave the cause out of their errors.
-    failure: Mutex<Option<anyhow::Error>>,
+    /// Saved because some providers omit the cause from their own errors.
+    last_error: Mutex<Option<anyhow::Error>>,
 }
 
 impl HttpSend for Http {
@@ -188,38 +190,41 @@ impl HttpSend for Http {
             .await
             .map(|text| http::Response::new(text.into()))
             .map_err(|error| {
-                *self.failure.lock() = Some(error);
+                *self.last_error.lock() = Some(error);
                 Error::unexpected("request failed")
             })
     }
 }
 
-/// The cryptography of `reqsign`, implemented with `ring`.
+/// A `reqsign` crypto provider backed by `ring`.
 #[derive(Debug, Default)]
 pub(super) struct Ring {
-    /// `reqsign` presigns every URL as S3 expects it. Other services expect the hash of an empty
-    /// payload at the end of the canonical request.
+    /// `reqsign` presigns every URL the way S3 expects. Other services expect the canonical request
+    /// to end with the hash of an empty payload.
     pub(super) signs_empty_payload: bool,
 }
 
 impl CryptoProvider for Ring {
     fn sha256(&self, input: &[u8]) -> Result<[u8; 32], Error> {
         if self.signs_empty_payload
-            && let Some(start) = input.strip_suffix(b"\nUNSIGNED-PAYLOAD")
+            && let Some(prefix) = input.strip_suffix(b"\nUNSIGNED-PAYLOAD")
         {
             let empty_hash = hex::encode(self.sha256(b"")?);
-            return self.sha256(&[start, b"\n", empty_hash.as_bytes()].concat());
+            return self.sha256(&[prefix, b"\n", empty_hash.as_bytes()].concat());
         }
 
         Ok(digest::digest(&digest::SHA256, input)
             .as_ref()
             .try_into()
-            .expect("SHA-256 has 32 bytes"))
+            .expect("a SHA-256 digest is 32 bytes"))
     }
 
     fn hmac_sha256(&self, key: &[u8], input: &[u8]) -> Result<[u8; 32], Error> {
         let tag = hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, key), input);
-        Ok(tag.as_ref().try_into().expect("SHA-256 has 32 bytes"))
+        Ok(tag
+            .as_ref()
+            .try_into()
+            .expect("a SHA-256 digest is 32 bytes"))
     }
 
     fn rsa_pkcs1v15_sha256_sign(&self, pem: &[u8], message: &[u8]) -> Result<Vec<u8>, Error> {
@@ -228,13 +233,13 @@ impl CryptoProvider for Ring {
         let key = key.ok_or_else(|| Error::config_invalid("private_key is not an RSA key"))?;
 
         let mut signature = vec![0; key.public().modulus_len()];
-        let signed = key.sign(
+        let result = key.sign(
             &RSA_PKCS1_SHA256,
             &SystemRandom::new(),
             message,
             &mut signature,
         );
-        signed.map_err(|_| Error::unexpected("failed to sign with private_key"))?;
+        result.map_err(|_| Error::unexpected("failed to sign with private_key"))?;
         Ok(signature)
     }
 

@@ -1,4 +1,4 @@
-//! Connections of receivers that do not use HTTP.
+//! TCP, TLS and UDP transport for non-HTTP receivers.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,17 +15,17 @@ use tokio_rustls::rustls::ClientConfig;
 
 use crate::DeliveryError;
 
-/// Time limit for connecting. It expires before the limit of the whole attempt, so that a hanging
-/// connection attempt is reported as "nothing was delivered".
+/// Shorter than the delivery timeout, so that a message whose connection attempt hangs is reported
+/// as definitely not delivered.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// After this many bytes of datagrams, the sender pauses. The usual receive buffer of a server has
-/// 208 KiB, and what does not fit into it is lost.
+/// The sender pauses after this many bytes of datagrams. A typical server's receive buffer holds
+/// 208 KiB and drops any overflow.
 const BURST_BYTES_MAX: usize = 32 * 1024;
 const BURST_PAUSE: Duration = Duration::from_millis(2);
 
-/// How long to wait for the ICMP message with which a host reports that nothing listens on the
-/// port. This is the only error that UDP has, and a firewall may suppress it.
+/// How long to wait for an ICMP port unreachable message. This is the only error that UDP reports,
+/// and a firewall may block it.
 const ICMP_TIMEOUT: Duration = Duration::from_millis(50);
 
 /// A TCP connection, with or without TLS.
@@ -33,7 +33,7 @@ pub(super) trait Connection: AsyncRead + AsyncWrite + Send + Unpin {}
 
 impl<S: AsyncRead + AsyncWrite + Send + Unpin> Connection for S {}
 
-/// The address of a server, and the configuration of TLS if connections to it use TLS.
+/// A server address with an optional TLS configuration.
 #[derive(Clone)]
 pub(super) struct Endpoint {
     pub(super) host: String,
@@ -46,9 +46,7 @@ impl Endpoint {
     pub(super) fn parse(key: &'static str, text: &str) -> Result<Self, OptionError> {
         let invalid = || OptionError {
             key,
-            reason: format!(
-                "expected a host and a port, such as server.example.org:1234, found `{text}`"
-            ),
+            reason: format!("expected host:port, such as server.example.org:1234, found `{text}`"),
         };
 
         let (host, port) = text.rsplit_once(':').ok_or_else(invalid)?;
@@ -65,13 +63,13 @@ impl Endpoint {
         })
     }
 
-    /// Enables TLS with `options` if `is_used`. Otherwise fails if any TLS option is set.
+    /// Configures TLS if `enabled` is true. Otherwise, fails if any TLS option is set.
     pub(super) fn with_tls(
         mut self,
         options: &TlsOptions,
-        is_used: bool,
+        enabled: bool,
     ) -> Result<Self, OptionError> {
-        if is_used {
+        if enabled {
             self.tls = Some(TlsConnector::from(Arc::new(options.client_config()?)));
         } else if *options != TlsOptions::default() {
             let key = if options.ca_file.is_some() {
@@ -81,13 +79,13 @@ impl Endpoint {
             };
             return Err(OptionError {
                 key,
-                reason: "connections do not use TLS; remove this option".to_owned(),
+                reason: "TLS is disabled; remove this option".to_owned(),
             });
         }
         Ok(self)
     }
 
-    /// The configuration of TLS for clients that open their connections themselves.
+    /// Returns the TLS configuration, for client libraries that open their own connections.
     #[cfg(feature = "brokers")]
     pub(super) fn tls_config(&self) -> Option<Arc<ClientConfig>> {
         self.tls.as_ref().map(|tls| tls.config().clone())
@@ -95,17 +93,17 @@ impl Endpoint {
 
     /// Opens a connection without TLS.
     pub(super) async fn connect(&self) -> anyhow::Result<TcpStream> {
-        let connected = tokio::time::timeout(
+        let result = tokio::time::timeout(
             CONNECT_TIMEOUT,
             TcpStream::connect((&*self.host, self.port)),
         )
         .await;
-        connected
+        result
             .unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()))
             .with_context(|| format!("failed to connect to {self}"))
     }
 
-    /// Starts TLS on a connection, if it is configured.
+    /// Performs the TLS handshake if TLS is enabled.
     pub(super) async fn encrypt(&self, stream: TcpStream) -> anyhow::Result<Box<dyn Connection>> {
         let Some(tls) = &self.tls else {
             return Ok(Box::new(stream));
@@ -114,12 +112,12 @@ impl Endpoint {
             .host
             .clone()
             .try_into()
-            .with_context(|| format!("`{}` is not a host name", self.host))?;
+            .with_context(|| format!("invalid hostname `{}`", self.host))?;
 
-        let encrypted = tokio::time::timeout(CONNECT_TIMEOUT, tls.connect(name, stream)).await;
-        let error = match encrypted {
+        let handshake = tokio::time::timeout(CONNECT_TIMEOUT, tls.connect(name, stream)).await;
+        let error = match handshake {
             Ok(Ok(stream)) => return Ok(Box::new(stream)),
-            Ok(Err(error)) => HandshakeError::of(&error),
+            Ok(Err(error)) => HandshakeError::from_io(&error),
             Err(_) => HandshakeError::Timeout,
         };
         Err(anyhow!(
@@ -128,28 +126,28 @@ impl Endpoint {
         ))
     }
 
-    /// Sends each message in a datagram of its own.
+    /// Sends one datagram per message.
     pub(super) async fn send_datagrams(&self, messages: &[String]) -> Result<(), DeliveryError> {
         let socket = self
             .open_socket()
             .await
-            .map_err(|error| self.failed(false, error))?;
+            .map_err(|error| self.send_error(false, error))?;
 
-        let mut burst = 0;
+        let mut burst_bytes = 0;
         for (sent, message) in messages.iter().enumerate() {
-            if burst + message.len() > BURST_BYTES_MAX {
+            if burst_bytes + message.len() > BURST_BYTES_MAX {
                 tokio::time::sleep(BURST_PAUSE).await;
-                burst = 0;
+                burst_bytes = 0;
             }
-            burst += message.len();
+            burst_bytes += message.len();
             socket
                 .send(message.as_bytes())
                 .await
-                .map_err(|error| self.failed(sent > 0, error))?;
+                .map_err(|error| self.send_error(sent > 0, error))?;
         }
 
         match tokio::time::timeout(ICMP_TIMEOUT, socket.recv(&mut [0])).await {
-            Ok(Err(error)) => Err(self.failed(messages.len() > 1, error)),
+            Ok(Err(error)) => Err(self.send_error(messages.len() > 1, error)),
             Ok(Ok(_)) | Err(_) => Ok(()),
         }
     }
@@ -167,7 +165,7 @@ impl Endpoint {
         Ok(socket)
     }
 
-    pub(super) fn failed(&self, may_have_arrived: bool, error: io::Error) -> DeliveryError {
+    pub(super) fn send_error(&self, may_have_arrived: bool, error: io::Error) -> DeliveryError {
         let error = anyhow::Error::new(error).context(format!("failed to send to {self}"));
         DeliveryError::retryable(may_have_arrived, error)
     }
@@ -195,7 +193,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn address_has_a_host_and_a_port() {
+    fn address_requires_host_and_port() {
         for text in ["mail.example.org:587", "10.0.0.1:25", "[2001:db8::1]:6514"] {
             assert_eq!(Endpoint::parse("address", text).unwrap().to_string(), text);
         }

@@ -1,4 +1,4 @@
-//! The configured receivers by name, with statistics of their attempts.
+//! The configured receivers and their delivery statistics.
 
 #[cfg(feature = "cloud")]
 pub(crate) mod aws;
@@ -51,13 +51,13 @@ use tiercel_state::Notification;
 use super::{Archive, DeliveryError, DeliveryGuarantee, Notifier, Receiver};
 use crate::attempts::{AttemptStats, KindMetrics};
 
-/// The receivers by name.
+/// All configured receivers, keyed by name.
 #[derive(Debug, Default)]
 pub struct Receivers {
     notifiers: BTreeMap<String, InstrumentedNotifier>,
     archives: BTreeMap<String, Arc<dyn Archive>>,
     unavailable: BTreeSet<String>,
-    /// The kind of each receiver, and whether people read its messages.
+    /// Each receiver's type, and whether it's human-facing.
     kinds: BTreeMap<String, (&'static str, bool)>,
 }
 
@@ -66,13 +66,13 @@ impl Receivers {
         self.archives.insert(name, archive);
     }
 
-    /// Adds a notifying receiver with the default guarantee.
+    /// Adds a notifier with the default delivery guarantee.
     pub fn insert(&mut self, name: String, notifier: Box<dyn Notifier>) {
         self.insert_with(name, notifier, DeliveryGuarantee::AtLeastOnce, true);
     }
 
-    /// Adds a notifying receiver. Without `action_links`, nobody can acknowledge or silence
-    /// incidents with its messages.
+    /// Adds a notifier. If `action_links` is `false`, its messages don't include acknowledge or
+    /// silence links.
     pub fn insert_with(
         &mut self,
         name: String,
@@ -90,50 +90,50 @@ impl Receivers {
         self.notifiers.insert(name, notifier);
     }
 
-    /// Sets the kind of a receiver, for metrics and the receiver list.
-    pub(crate) fn set_kind(&mut self, name: &str, kind: &'static str, is_for_people: bool) {
-        self.kinds.insert(name.to_owned(), (kind, is_for_people));
+    /// Records a receiver's type for metrics and the receiver list.
+    pub(crate) fn set_kind(&mut self, name: &str, kind: &'static str, is_human_facing: bool) {
+        self.kinds.insert(name.to_owned(), (kind, is_human_facing));
     }
 
-    /// Whether people read the messages of a receiver: it is a chat, mail or a pager.
-    pub fn is_for_people(&self, name: &str) -> bool {
+    /// Whether a receiver's messages are read by people, as with chat, email and paging services.
+    pub fn is_human_facing(&self, name: &str) -> bool {
         self.kinds
             .get(name)
-            .is_some_and(|(_, is_for_people)| *is_for_people)
+            .is_some_and(|(_, is_human_facing)| *is_human_facing)
     }
 
-    /// Returns the kind of a receiver, such as `webhook`.
+    /// Returns a receiver's type, such as `webhook`.
     pub fn kind(&self, name: &str) -> &'static str {
         self.kinds.get(name).map_or("", |(kind, _)| kind)
     }
 
-    /// Adds a receiver that this node cannot use, for example because a file is missing.
+    /// Marks a receiver as unavailable on this member, for example because a file is missing.
     pub(crate) fn insert_unavailable(&mut self, name: String) {
         self.unavailable.insert(name);
     }
 
-    /// Whether the receiver is configured, but this node cannot use it.
+    /// Whether the receiver is configured but unavailable on this member.
     pub fn is_unavailable(&self, name: &str) -> bool {
         self.unavailable.contains(name)
     }
 
-    /// Returns the names of the receivers that this node cannot use.
+    /// Returns the names of the receivers that are unavailable on this member.
     pub fn unavailable(&self) -> impl Iterator<Item = &str> {
         self.unavailable.iter().map(String::as_str)
     }
 
-    /// Takes over the statistics from the receivers in `previous` that have the same name and kind.
-    pub fn continue_stats(&mut self, previous: &Self) {
+    /// Carries over statistics from receivers in `previous` with the same name and type.
+    pub fn inherit_stats(&mut self, previous: &Self) {
         for (name, notifier) in &mut self.notifiers {
-            let is_same = self.kinds.get(name) == previous.kinds.get(name);
-            if let Some(previous) = previous.get(name).filter(|_| is_same) {
+            let is_same_kind = self.kinds.get(name) == previous.kinds.get(name);
+            if let Some(previous) = previous.get(name).filter(|_| is_same_kind) {
                 notifier.stats = previous.stats.clone();
             }
         }
     }
 
-    /// Starts exporting attempts by receiver kind, from zero for a new kind. Call this when the
-    /// receivers become active, so that validating a configuration creates no series.
+    /// Registers the per-type delivery metrics, which start at zero for new types. Call this only
+    /// once the receivers are active, so that validating a configuration doesn't create series.
     pub fn register_metrics(&self) {
         for (name, notifier) in &self.notifiers {
             notifier
@@ -142,7 +142,7 @@ impl Receivers {
         }
     }
 
-    /// Returns a notifying receiver.
+    /// Looks up a notifier by name.
     pub fn get(&self, name: &str) -> Option<&InstrumentedNotifier> {
         self.notifiers.get(name)
     }
@@ -151,14 +151,14 @@ impl Receivers {
         self.archives.get(name)
     }
 
-    /// Returns the archives by name.
+    /// Iterates over the archives in name order.
     pub fn archives(&self) -> impl Iterator<Item = (&str, &Arc<dyn Archive>)> {
         self.archives
             .iter()
             .map(|(name, archive)| (name.as_str(), archive))
     }
 
-    /// Returns the notifying receivers by name.
+    /// Iterates over the notifiers in name order.
     pub fn iter(&self) -> impl Iterator<Item = (&str, &InstrumentedNotifier)> {
         self.notifiers
             .iter()
@@ -166,26 +166,26 @@ impl Receivers {
     }
 }
 
-/// A receiver with statistics.
+/// A notifier that records delivery statistics.
 #[derive(Debug)]
 pub struct InstrumentedNotifier {
     inner: Box<dyn Notifier>,
     delivery: DeliveryGuarantee,
     action_links: bool,
-    /// Shared with the previous receiver of the same name, whose last attempts may still be in
-    /// progress.
+    /// Shared with the receiver that this one replaced, which may still have attempts in flight.
     stats: Arc<Mutex<AttemptStats>>,
     /// Set by [`Receivers::register_metrics`].
     kind_metrics: OnceLock<KindMetrics>,
 }
 
 impl InstrumentedNotifier {
-    /// Whether a notification fails, instead of being sent again, when its result is unknown.
+    /// Whether a notification with an unknown outcome fails instead of being resent.
     pub fn is_at_most_once(&self) -> bool {
         self.delivery == DeliveryGuarantee::AtMostOnce
     }
 
-    /// Delivers one notification once, within `limit` and the time limit of the receiver.
+    /// Makes a single delivery attempt, timing out after `limit` or the receiver's timeout,
+    /// whichever is shorter.
     pub async fn deliver_within(
         &self,
         limit: Duration,
@@ -196,12 +196,12 @@ impl InstrumentedNotifier {
             .unwrap_or_else(|_| {
                 Err(DeliveryError::retryable(
                     true,
-                    anyhow::anyhow!("the receiver did not respond in time"),
+                    anyhow::anyhow!("timed out waiting for the receiver"),
                 ))
             })
     }
 
-    /// Returns the statistics.
+    /// Returns a snapshot of the delivery statistics.
     pub fn stats(&self) -> AttemptStats {
         self.stats.lock().clone()
     }
@@ -218,8 +218,8 @@ impl Receiver for InstrumentedNotifier {
 }
 
 impl Notifier for InstrumentedNotifier {
-    /// Delivers through the wrapped notifier, and records the result in the statistics. If there is
-    /// nothing to send, the reference to the earlier message stays as it is.
+    /// Delegates to the inner notifier and records the result. If there is nothing to send, returns
+    /// the existing message reference.
     fn deliver<'a>(
         &'a self,
         notification: &'a Notification,
@@ -231,22 +231,22 @@ impl Notifier for InstrumentedNotifier {
 
             let started = Instant::now();
 
-            // Without the key that signs them, a message gets no links to acknowledge or silence.
+            // Removing the signing key disables the acknowledge and silence links.
             let without_links = (!self.action_links).then(|| Notification {
                 link_key: None,
                 ..notification.clone()
             });
-            let delivered = self
+            let result = self
                 .inner
                 .deliver(without_links.as_ref().unwrap_or(notification))
                 .await;
 
-            let (error, took) = (delivered.as_ref().err(), started.elapsed());
-            self.stats.lock().record(error, took);
+            let (error, elapsed) = (result.as_ref().err(), started.elapsed());
+            self.stats.lock().record(error, elapsed);
             if let Some(metrics) = self.kind_metrics.get() {
-                metrics.record(error, took);
+                metrics.record(error, elapsed);
             }
-            delivered
+            result
         })
     }
 

@@ -1,5 +1,5 @@
-//! Stands in for `google` in a build without the cargo feature `cloud`. It has only what `webhook`
-//! needs to reject its option `google_id_token`.
+//! A stub for `google` in builds without the `cloud` feature. It exists only so that `webhook` can
+//! reject the `google_id_token` option.
 
 use schemars::JsonSchema;
 use serde::Deserialize;

@@ -1,4 +1,4 @@
-//! Access tokens of OAuth 2 (RFC 6749), for servers that do not use HTTP themselves.
+//! OAuth 2.0 access tokens (RFC 6749) for non-HTTP receivers.
 
 use std::io;
 use std::path::PathBuf;
@@ -16,26 +16,26 @@ use tiercel_http_client::{HttpOptions, OptionError, read_secret};
 
 use super::cloud::{Environment, TokenCache};
 
-/// A token is replaced this long before it expires.
-const MARGIN: Duration = Duration::from_mins(2);
+/// Tokens are refreshed this long before they expire.
+const REFRESH_MARGIN: Duration = Duration::from_mins(2);
 
-/// A client of an identity provider, named as in Prometheus.
+/// OAuth 2.0 client configuration. Option names follow Prometheus.
 #[derive(Debug, Clone, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct OAuthOptions {
-    /// URL of the token endpoint.
+    /// Token endpoint URL.
     token_url: String,
-    /// ID of the client.
+    /// Client ID.
     client_id: String,
-    /// File with its secret.
+    /// File that contains the client secret.
     client_secret_file: PathBuf,
     /// Scopes to request. Default: none.
     #[serde(default)]
     scopes: Vec<String>,
-    /// File with the refresh token of a user, as Gmail requires. Default: the client acts as
-    /// itself.
+    /// File that contains a user's refresh token, which Gmail requires. Default: use the client
+    /// credentials grant.
     refresh_token_file: Option<PathBuf>,
-    /// PEM file with the CA of the provider. Default: those of the system.
+    /// PEM file with the identity provider's CA certificate. Default: the system CAs.
     ca_file: Option<PathBuf>,
 }
 
@@ -47,8 +47,8 @@ pub(super) struct OAuthTokenSource {
 }
 
 impl OAuthOptions {
-    /// Checks the options and returns the source of tokens. Fails if a file cannot be read. The
-    /// files are read again for each token.
+    /// Validates the options and creates the token source. Fails if a file is unreadable. The files
+    /// are reread for each token.
     pub(super) fn source(self) -> Result<OAuthTokenSource, OptionError> {
         let http = HttpOptions {
             url: Some(self.token_url.clone()),
@@ -69,7 +69,7 @@ impl OAuthOptions {
 
         Ok(OAuthTokenSource {
             options: self,
-            environment: Environment::of_receiver(&http),
+            environment: Environment::for_receiver(&http),
             cached: TokenCache::default(),
         })
     }
@@ -83,26 +83,27 @@ impl OAuthTokenSource {
             .context("failed to get an access token")
     }
 
-    /// Requests a token, and returns it with the time for which it may be cached.
+    /// Requests a token and returns it with its cache TTL.
     async fn load(&self) -> anyhow::Result<(String, Duration)> {
-        // Some providers expect the client's secret in a header, and others in the body.
+        // Some providers expect the client secret in a header, others in the body.
         let response = match self.request(AuthType::BasicAuth).await {
             Ok(response) => response,
-            Err(first) => self
+            Err(header_error) => self
                 .request(AuthType::RequestBody)
                 .await
-                .map_err(|second| combine_errors(&first, &second))?,
+                .map_err(|body_error| combine_errors(&header_error, &body_error))?,
         };
 
-        let kept = response
+        let ttl = response
             .expires_in()
             .unwrap_or_default()
             .min(Duration::from_hours(1))
-            .saturating_sub(MARGIN);
-        Ok((response.access_token().secret().clone(), kept))
+            .saturating_sub(REFRESH_MARGIN);
+        Ok((response.access_token().secret().clone(), ttl))
     }
 
-    /// Requests an access token with the refresh token, or else with the client credentials.
+    /// Requests an access token using the refresh token if there is one, or the client credentials
+    /// otherwise.
     async fn request(&self, auth_type: AuthType) -> anyhow::Result<BasicTokenResponse> {
         let OAuthOptions {
             token_url,
@@ -118,7 +119,7 @@ impl OAuthTokenSource {
             .set_auth_type(auth_type);
         let scopes = scopes.iter().cloned().map(Scope::new).collect::<Vec<_>>();
 
-        // The library sends its request with our HTTP client.
+        // Route the library's request through our HTTP client.
         let environment = self.environment.clone();
         let send = move |request: HttpRequest| {
             let environment = environment.clone();
@@ -151,24 +152,23 @@ impl OAuthTokenSource {
 
         response.map_err(|error| match error {
             RequestTokenError::Request(error) => anyhow!(error),
-            // The whole error reads "failed to get an access token: the response contains none".
-            // The details are left out, because they could quote a token.
+            // Omit the details because they could contain a token.
             RequestTokenError::Parse(..)
             | RequestTokenError::ServerResponse(_)
             | RequestTokenError::Other(_) => {
-                anyhow!("the response contains none")
+                anyhow!("no token in response")
             }
         })
     }
 }
 
-/// Describes the failures of the requests with the secret in the header and in the body.
-fn combine_errors(in_header: &anyhow::Error, in_body: &anyhow::Error) -> anyhow::Error {
-    let first = format!("{in_header:#}");
-    let second = format!("{in_body:#}");
-    if first == second {
-        anyhow!(first)
+/// Merges the errors from sending the secret in the header and in the body.
+fn combine_errors(header_error: &anyhow::Error, body_error: &anyhow::Error) -> anyhow::Error {
+    let header_message = format!("{header_error:#}");
+    let body_message = format!("{body_error:#}");
+    if header_message == body_message {
+        anyhow!(header_message)
     } else {
-        anyhow!("{first}; with the secret in the body: {second}")
+        anyhow!("{header_message}; with the secret in the body: {body_message}")
     }
 }

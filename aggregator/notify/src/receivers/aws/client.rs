@@ -1,4 +1,4 @@
-//! Signed requests, and the options of all services.
+//! Request signing and options common to all AWS services.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -18,11 +18,11 @@ use crate::DeliveryError;
 use crate::receivers::batches::retryable;
 use crate::receivers::cloud::{Environment, Ring};
 
-/// The region in signatures for services that are compatible with AWS, but have no regions.
-const REGION_OF_OTHERS: &str = "us-east-1";
+/// The signing region for AWS-compatible services that don't have regions.
+const FALLBACK_REGION: &str = "us-east-1";
 
-/// The headers that the signature sets. The configuration must not set them.
-const OWN_HEADERS: [&str; 4] = [
+/// Headers that are set during signing and can't be configured.
+const RESERVED_HEADERS: [&str; 4] = [
     "authorization",
     "x-amz-content-sha256",
     "x-amz-date",
@@ -31,23 +31,23 @@ const OWN_HEADERS: [&str; 4] = [
 
 #[derive(Debug, Clone, Default, Deserialize, JsonSchema)]
 pub(super) struct AwsOptions {
-    /// Region. Default: the region in an ARN or queue URL, or the environment variable
-    /// `AWS_REGION`.
+    /// AWS region. Defaults to the region in the ARN or queue URL, then to the `AWS_REGION`
+    /// environment variable.
     pub(super) region: Option<String>,
-    /// File with credentials, in the format of `~/.aws/credentials`. Default: the credentials that
-    /// the AWS command line uses, such as those of the environment, the pod or the instance.
+    /// Path to a credentials file in `~/.aws/credentials` format. By default, credentials come from
+    /// the same sources as for the AWS CLI, such as the environment, pod or instance.
     pub(super) credentials_file: Option<PathBuf>,
     /// ARN of a role to assume with these credentials.
     pub(super) role_arn: Option<String>,
-    /// The external ID that this role requires.
+    /// External ID to use when assuming the role.
     pub(super) external_id: Option<String>,
 }
 
-/// Sends requests to one service.
+/// A client for a single AWS service.
 #[derive(Debug)]
 pub(super) struct AwsClient {
     http: HttpClient,
-    /// The URL of the service, without a slash at the end.
+    /// The service endpoint, without a trailing slash.
     url: String,
     /// The configured headers. They are signed too, because AWS rejects unsigned `x-amz-` headers.
     headers: BTreeMap<String, String>,
@@ -56,13 +56,13 @@ pub(super) struct AwsClient {
     credentials: CredentialSource,
 }
 
-/// Returns the URL of a service.
+/// Returns a service's regional endpoint.
 fn endpoint(service: &str, region: &str) -> String {
     let suffix = if region.starts_with("cn-") { ".cn" } else { "" };
     format!("https://{service}.{region}.amazonaws.com{suffix}")
 }
 
-pub(super) fn region_of(arn: &str) -> Option<&str> {
+pub(super) fn region_from_arn(arn: &str) -> Option<&str> {
     arn.strip_prefix("arn:")?
         .split(':')
         .nth(2)
@@ -70,29 +70,30 @@ pub(super) fn region_of(arn: &str) -> Option<&str> {
 }
 
 impl AwsOptions {
-    /// Chooses the region and returns the source of credentials for it. `region` comes from the ARN
-    /// or URL of the resource, if that names one. `is_aws` is false if `url` is configured, as for
-    /// an AWS-compatible service. Only then may the region be left unset.
+    /// Resolves the region and returns a credential source for it. `region` comes from the
+    /// resource's ARN or URL, if available. `is_aws` is `false` when a custom `url` is configured,
+    /// which is the only case where the region is optional.
     pub(super) fn credentials(
         self,
         environment: Environment,
         region: Option<&str>,
         is_aws: bool,
     ) -> Result<CredentialSource, OptionError> {
-        // The option `region` takes precedence over the region of the resource. Services other
-        // than AWS get a default, because every signature names a region.
+        // The `region` option overrides the resource's region. Non-AWS services get a fallback
+        // because every signature requires a region.
         let region = self
             .region
             .as_deref()
             .or(region)
             .or(environment.variable("AWS_REGION"))
             .or(environment.variable("AWS_DEFAULT_REGION"))
-            .or((!is_aws).then_some(REGION_OF_OTHERS))
+            .or((!is_aws).then_some(FALLBACK_REGION))
             .map(str::to_owned);
         let region = region.ok_or_else(|| OptionError {
             key: "region",
-            reason: "expected a region such as eu-central-1; AWS_REGION is not set either"
-                .to_owned(),
+            reason:
+                "no region configured; set `region` or AWS_REGION (for example, to eu-central-1)"
+                    .to_owned(),
         })?;
 
         if self.external_id.is_some() && self.role_arn.is_none() {
@@ -114,8 +115,8 @@ impl AwsOptions {
         ))
     }
 
-    /// Builds the client of a service. `url` in the options replaces the URL of AWS. `bucket`
-    /// becomes part of the host name.
+    /// Builds a client for `service`. A configured `url` overrides the AWS endpoint, and `bucket`
+    /// is prepended to the hostname.
     pub(super) fn client(
         self,
         service: &'static str,
@@ -128,13 +129,15 @@ impl AwsOptions {
             ("bearer_token_file", http.bearer_token_file.is_some()),
         ] {
             if is_set {
-                let reason = "requests to AWS are signed; use `credentials_file`".to_owned();
+                let reason =
+                    "not supported because AWS requests are signed; use `credentials_file` instead"
+                        .to_owned();
                 return Err(OptionError { key, reason });
             }
         }
 
         let is_aws = http.url.is_none() && http.url_file.is_none();
-        let credentials = self.credentials(Environment::of_receiver(&http), region, is_aws)?;
+        let credentials = self.credentials(Environment::for_receiver(&http), region, is_aws)?;
         let region = &credentials.region;
 
         if is_aws {
@@ -145,17 +148,17 @@ impl AwsOptions {
             let host = format!("{bucket}.{}", url.host_str().unwrap_or_default());
             url.set_host(Some(&host)).map_err(|_| OptionError {
                 key: "bucket",
-                reason: "expected the name of a bucket".to_owned(),
+                reason: "invalid bucket name".to_owned(),
             })?;
         }
 
-        // The final URL replaces the configured one, even if that came from a file.
+        // Replace the configured URL, even if it came from a file.
         http.url = Some(url.to_string());
         http.url_file = None;
-        let client = http.client(&OWN_HEADERS)?;
+        let client = http.client(&RESERVED_HEADERS)?;
         let url = url.to_string().trim_end_matches('/').to_owned();
 
-        // Signatures percent-encode the path a second time, except for S3.
+        // Every service except S3 expects the path to be double-encoded in the signature.
         let encoding = if service == "s3" {
             PercentEncodingMode::Single
         } else {
@@ -175,7 +178,7 @@ impl AwsOptions {
 }
 
 impl AwsClient {
-    /// Scheme, host and port.
+    /// Returns the endpoint's scheme, host and port.
     pub(super) fn target(&self) -> String {
         self.http.target()
     }
@@ -197,7 +200,7 @@ impl AwsClient {
         self.http.send(request).await.map_err(retryable)
     }
 
-    /// Builds a request with a signature (AWS Signature Version 4) of its headers and body.
+    /// Builds a request and signs its headers and body with AWS Signature Version 4.
     async fn sign(
         &self,
         method: Method,
@@ -207,8 +210,7 @@ impl AwsClient {
     ) -> anyhow::Result<RequestBuilder> {
         let url: Url = format!("{}{path}", self.url).parse()?;
 
-        // The signer works on the head of a request, and learns of the body only by a header with
-        // its hash.
+        // The signer only sees the request head, so pass the body's hash in a header.
         let (mut head, ()) = http::Request::builder()
             .method(method)
             .uri(url.as_str())
@@ -239,7 +241,7 @@ impl AwsClient {
             )
             .await?;
 
-        // The HTTP client sets the header `host` itself, also after a redirect.
+        // The HTTP client sets the `host` header itself, including after redirects.
         head.headers.remove("host");
         Ok(self
             .http
@@ -248,7 +250,7 @@ impl AwsClient {
             .body(body))
     }
 
-    /// Calls an operation of a service with the JSON protocol.
+    /// Calls an operation using the AWS JSON protocol.
     pub(super) async fn call(&self, operation: &str, body: &Value) -> Result<Value, DeliveryError> {
         let version = if self.service == "sqs" { "1.0" } else { "1.1" };
         let content_type = format!("application/x-amz-json-{version}");

@@ -1,4 +1,4 @@
-//! Events of a log stream.
+//! Amazon CloudWatch Logs receiver.
 
 use futures::future::BoxFuture;
 use schemars::JsonSchema;
@@ -11,16 +11,16 @@ use crate::DeliveryError;
 use crate::options::{BuiltReceiver, Context, Mode, ReceiverConfig};
 use crate::receivers::batches::{BatchReceiver, Item, ItemError, Service};
 
-/// Bytes that each event counts in addition to its message.
+/// The per-event overhead that counts toward the batch size limit.
 const EVENT_OVERHEAD_BYTES: usize = 26;
 
 /// Stores alerts in Amazon CloudWatch Logs.
 #[derive(Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct CloudWatchLogsConfig {
-    /// Log group. It must exist.
+    /// Name of an existing log group.
     log_group: String,
-    /// Log stream, which is created if it does not exist. Default: tiercel.
+    /// Name of the log stream, which is created if it doesn't exist. Defaults to `tiercel`.
     #[serde(default = "default_stream")]
     log_stream: String,
     #[serde(flatten)]
@@ -84,7 +84,7 @@ impl Service for LogStream {
     ) -> BoxFuture<'a, Result<Vec<ItemError>, DeliveryError>> {
         Box::pin(async {
             let response = match self.put(items).await {
-                // The first request to a new log stream has to create it.
+                // Create the log stream on first use.
                 Err(error) if error.to_string().contains("ResourceNotFoundException") => {
                     let body = json!({"logGroupName": self.group, "logStreamName": self.stream});
                     self.client
@@ -99,8 +99,8 @@ impl Service for LogStream {
     }
 }
 
-/// Reads from the response to `PutLogEvents` which of the `count` events were rejected. Events are
-/// in order of time, so the first ones can be too old, and the last ones too new.
+/// Extracts the rejected events from a `PutLogEvents` response. Events are chronological, so any
+/// that are too old are at the start, and any that are too new are at the end.
 fn rejected_events(response: &Value, count: usize) -> Vec<ItemError> {
     let info = &response["rejectedLogEventsInfo"];
     let index = |key: &str| usize::try_from(info[key].as_u64()?).ok();
@@ -112,7 +112,7 @@ fn rejected_events(response: &Value, count: usize) -> Vec<ItemError> {
     let too_old = (0..old_end).map(|index| {
         (
             index,
-            "older than 14 days or the retention time of the log group",
+            "older than 14 days or the log group's retention period",
         )
     });
     let too_new = (new_start..count).map(|index| (index, "more than two hours in the future"));

@@ -1,5 +1,5 @@
-//! Chooses the source of credentials in the order of the AWS command line
-//! (https://docs.aws.amazon.com/sdkref/latest/guide/standardized-credentials.html).
+//! Resolves credentials in the same order as the AWS CLI. See
+//! <https://docs.aws.amazon.com/sdkref/latest/guide/standardized-credentials.html>.
 
 use std::path::Path;
 
@@ -14,11 +14,10 @@ use tokio::sync::Mutex;
 
 use crate::receivers::cloud::Environment;
 
-/// Name of the sessions in CloudTrail.
+/// The role session name shown in CloudTrail.
 const SESSION_NAME: &str = "tiercel";
 
-/// A profile with one of these keys names an identity. A profile without them has only settings,
-/// such as the region.
+/// A profile with any of these keys defines an identity, not just settings such as the region.
 const IDENTITY_KEYS: [&str; 5] = [
     "aws_access_key_id",
     "role_arn",
@@ -51,7 +50,7 @@ impl CredentialSource {
     ) -> Self {
         let variables = &mut environment.variables;
         if let Some(path) = credentials_file {
-            // A configured `credentials_file` replaces all other sources of credentials.
+            // An explicit `credentials_file` overrides all other credential sources.
             variables
                 .retain(|name, _| name == "AWS_PROFILE" || name.starts_with("AWS_ENDPOINT_URL"));
             variables.insert(
@@ -68,8 +67,8 @@ impl CredentialSource {
         }
     }
 
-    /// Returns the credentials. Temporary credentials are kept until two minutes before they
-    /// expire. Permanent keys are read again each time.
+    /// Returns the current credentials. Temporary credentials are cached until two minutes before
+    /// they expire, and long-term keys are reloaded every time.
     pub(super) async fn get(&self) -> anyhow::Result<Credential> {
         let mut cached = self.cached.lock().await;
         if let Some(credential) = cached
@@ -85,34 +84,34 @@ impl CredentialSource {
             .context("failed to load AWS credentials")?;
         if let Some(role) = &self.role {
             let assumed = self.assume(role, &credential).await;
-            credential = assumed.with_context(|| format!("failed to assume {}", role.arn))?;
+            credential = assumed.with_context(|| format!("failed to assume role {}", role.arn))?;
         }
 
         Ok(cached.insert(credential).clone())
     }
 
-    /// Loads credentials from the first source that is configured. If that source fails, no other
-    /// source is tried.
+    /// Loads credentials from the first configured source, with no fallback if it fails.
     async fn load(&self) -> anyhow::Result<Credential> {
         let environment = &self.environment;
         let is_set = |name| environment.variable(name).is_some();
 
         if is_set("AWS_ACCESS_KEY_ID") || is_set("AWS_SECRET_ACCESS_KEY") {
-            let loaded = environment.load(EnvCredentialProvider::new()).await;
-            return loaded.context("key in AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY");
+            let result = environment.load(EnvCredentialProvider::new()).await;
+            return result.context("access key from AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY");
         }
 
         if is_set("AWS_WEB_IDENTITY_TOKEN_FILE") {
             let provider =
                 AssumeRoleWithWebIdentityCredentialProvider::new().with_regional_sts_endpoint();
-            let loaded = environment
+            let result = environment
                 .load(provider.with_role_session_name(SESSION_NAME.to_owned()))
                 .await;
-            return loaded.context("web identity in AWS_WEB_IDENTITY_TOKEN_FILE and AWS_ROLE_ARN");
+            return result
+                .context("web identity from AWS_WEB_IDENTITY_TOKEN_FILE and AWS_ROLE_ARN");
         }
 
         if let Some(profile) = self.profile().await? {
-            // All other sources of the default chain are turned off, which leaves the profile.
+            // Disable every provider in the default chain except the profile.
             let provider = DefaultCredentialProvider::builder()
                 .no_env()
                 .no_sso()
@@ -131,21 +130,18 @@ impl CredentialSource {
             return environment
                 .load(ECSCredentialProvider::new())
                 .await
-                .context("role of the container");
+                .context("container role");
         }
 
         let mut provider = IMDSv2CredentialProvider::new();
         if let Some(url) = environment.variable("AWS_EC2_METADATA_SERVICE_ENDPOINT") {
             provider = provider.with_endpoint(url.trim_end_matches('/'));
         }
-        environment
-            .load(provider)
-            .await
-            .context("role of the instance")
+        environment.load(provider).await.context("instance role")
     }
 
-    /// Returns a description of the profile in the shared files of AWS, for error messages, or
-    /// `None` if no profile is the source of the credentials.
+    /// If credentials come from a profile in the shared AWS files, returns a description of it for
+    /// error messages.
     async fn profile(&self) -> anyhow::Result<Option<String>> {
         let context = self.environment.context();
         let credentials_file = shared_file(
@@ -175,14 +171,19 @@ impl CredentialSource {
             .await
             .with_context(|| files.clone())?;
 
-        // A credentials file or a named profile is always the source. Otherwise the profile must
-        // name an identity, such as a key or a role: `~/.aws/config` might have just a region.
+        // A credentials file or named profile is always used. Otherwise, the profile must define an
+        // identity, since `~/.aws/config` might only set a region.
         let is_source =
             has_file_or_profile_name || IDENTITY_KEYS.iter().any(|key| profile.get(key).is_some());
-        Ok(is_source.then(|| format!("key or role of profile `{}` in {files}", profile.name())))
+        Ok(is_source.then(|| {
+            format!(
+                "access key or role from profile `{}` in {files}",
+                profile.name()
+            )
+        }))
     }
 
-    /// Exchanges `credential` at STS for temporary credentials of the role.
+    /// Exchanges `credential` for temporary role credentials via STS.
     async fn assume(&self, role: &Role, credential: &Credential) -> anyhow::Result<Credential> {
         let mut source =
             StaticCredentialProvider::new(&credential.access_key_id, &credential.secret_access_key);
@@ -208,7 +209,7 @@ impl CredentialSource {
     }
 }
 
-/// Returns the path in the environment variable, or else the default path if that file exists.
+/// Returns the path from `variable`, falling back to `default` if that file exists.
 fn shared_file(context: &Context, variable: &str, default: &str) -> Option<String> {
     context.env_var(variable).or_else(|| {
         context

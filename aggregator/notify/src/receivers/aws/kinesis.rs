@@ -1,4 +1,4 @@
-//! Records of a data stream.
+//! Amazon Kinesis Data Streams receiver.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -13,11 +13,11 @@ use crate::DeliveryError;
 use crate::options::{BuiltReceiver, Context, Mode, ReceiverConfig};
 use crate::receivers::batches::{BatchReceiver, Item, ItemError, Service};
 
-/// Sends alerts to Amazon Kinesis Data Streams. The partition key is the ID of the alert.
+/// Sends alerts to Amazon Kinesis Data Streams, using the alert ID as the partition key.
 #[derive(Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct KinesisConfig {
-    /// Data stream.
+    /// Data stream name.
     stream_name: String,
     #[serde(flatten)]
     aws: AwsOptions,
@@ -49,8 +49,8 @@ impl ReceiverConfig for KinesisConfig {
 }
 
 impl Service for DataStream {
-    // https://docs.aws.amazon.com/kinesis/latest/APIReference/API_PutRecords.html. A single record
-    // can have 1 MiB with its key, which is also what a shard accepts in a second.
+    // https://docs.aws.amazon.com/kinesis/latest/APIReference/API_PutRecords.html. A record and its
+    // key are limited to 1 MiB, which is also a shard's per-second write limit.
     const ITEMS_MAX: usize = 500;
     const BYTES_MAX: usize = 1_000_000;
 
@@ -58,8 +58,6 @@ impl Service for DataStream {
         self.name.clone()
     }
 
-    /// Writes the items to the stream in one request. Returns the items that Kinesis has not
-    /// accepted, each by its index.
     fn send<'a>(
         &'a self,
         items: &'a [Item],
@@ -74,7 +72,7 @@ impl Service for DataStream {
                 .call("Kinesis_20131202.PutRecords", &body)
                 .await?;
 
-            // The response has a result for each record. A failed one has an `ErrorCode`.
+            // The response has one result per record. Failed records have an `ErrorCode`.
             let results = response["Records"]
                 .as_array()
                 .into_iter()
@@ -86,7 +84,7 @@ impl Service for DataStream {
                     result["ErrorCode"].as_str()?,
                     result["ErrorMessage"]
                 );
-                // Either the stream is throttled or the service has an internal error.
+                // Records fail only on throttling or internal errors, both of which are transient.
                 Some(ItemError {
                     index,
                     reason,

@@ -1,4 +1,4 @@
-//! Invocations of a function.
+//! AWS Lambda receiver.
 
 use std::num::NonZeroUsize;
 
@@ -7,21 +7,23 @@ use schemars::JsonSchema;
 use serde::Deserialize;
 use tiercel_http_client::{HttpOptions, Method, OptionError, read_text};
 
-use super::client::{AwsClient, AwsOptions, region_of};
+use super::client::{AwsClient, AwsOptions, region_from_arn};
 use crate::message::percent_encode;
 use crate::options::{BuiltReceiver, Context, Mode, ReceiverConfig};
-use crate::receivers::batches::{BatchReceiver, Item, ItemError, Service, documents, request_size};
+use crate::receivers::batches::{
+    BatchReceiver, Item, ItemError, Service, join_documents, request_size,
+};
 use crate::{Batching, DeliveryError};
 
-/// Invokes an AWS Lambda function and waits for its result. The event is an array of alerts or,
-/// with `mode: notify`, a notification. If the function fails, it is invoked again.
+/// Invokes an AWS Lambda function synchronously. The event is an array of alerts, or a notification
+/// with `mode: notify`. Failed invocations are retried.
 #[derive(Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct LambdaConfig {
-    /// Name or ARN of the function.
+    /// Function name or ARN.
     function_name: String,
-    /// The most alerts in one event, up to 1000. With 1, the event is the alert instead of an
-    /// array. Default: 1000.
+    /// Maximum number of alerts per event, up to 1000. If set to 1, the event is a single alert
+    /// instead of an array. Default: 1000.
     batch_size: Option<NonZeroUsize>,
     #[serde(flatten)]
     aws: AwsOptions,
@@ -45,14 +47,14 @@ impl ReceiverConfig for LambdaConfig {
     fn build(self, http: HttpOptions, context: &Context<'_>) -> Result<BuiltReceiver, OptionError> {
         let client = self
             .aws
-            .client("lambda", region_of(&self.function_name), None, http)?;
+            .client("lambda", region_from_arn(&self.function_name), None, http)?;
         let batch_size = match (context.mode, self.batch_size) {
             (Mode::Archive, size) => request_size(size, Batching::default().alerts_max)?,
             (Mode::Notify, None) => 1,
             (Mode::Notify, Some(_)) => {
                 return Err(OptionError {
                     key: "batch_size",
-                    reason: "only archives have batches".to_owned(),
+                    reason: "requires `mode: archive`".to_owned(),
                 });
             }
         };
@@ -66,8 +68,8 @@ impl ReceiverConfig for LambdaConfig {
 }
 
 impl Service for Function {
-    // The limit is 6 MB (https://docs.aws.amazon.com/lambda/latest/dg/gettingstarted-limits.html),
-    // with room for commas and UUIDs.
+    // The limit is 6 MB (https://docs.aws.amazon.com/lambda/latest/dg/gettingstarted-limits.html).
+    // Leave room for commas and UUIDs.
     const BYTES_MAX: usize = 5_000_000;
 
     fn target(&self) -> String {
@@ -78,8 +80,7 @@ impl Service for Function {
         self.batch_size
     }
 
-    /// Invokes the function once for all items, and waits for its result. The items succeed or fail
-    /// together, so the list of failed items is always empty.
+    /// Invokes the function once for the whole batch, so there are no per-item errors.
     fn send<'a>(
         &'a self,
         items: &'a [Item],
@@ -95,14 +96,13 @@ impl Service for Function {
             ];
             let alerts: Vec<_> = items.iter().map(Item::json_with_uuid).collect();
 
-            // The event is an array of alerts, or the only alert if `batch_size` is 1.
-            let event = documents(&alerts, self.batch_size);
+            let event = join_documents(&alerts, self.batch_size);
             let response = self
                 .client
                 .send(Method::POST, &path, &headers, event.into_bytes())
                 .await?;
 
-            // Lambda responds with status 200 even if the function has failed.
+            // Lambda returns 200 even if the function failed.
             if response.headers().contains_key("x-amz-function-error") {
                 let reason = read_text(response).await.unwrap_or_default();
                 let may_have_arrived = true;

@@ -1,4 +1,4 @@
-//! Services of AWS, through their HTTP APIs.
+//! Receivers for AWS services, built directly on their HTTP APIs.
 
 mod client;
 mod cloudwatch_logs;

@@ -1,4 +1,4 @@
-//! Tokens for the IAM access control of Amazon MSK: a presigned URL, as in
+//! Amazon MSK IAM authentication. The token is a presigned URL, as in
 //! https://github.com/aws/aws-msk-iam-sasl-signer-go.
 
 use std::time::Duration;
@@ -15,8 +15,8 @@ use super::client::AwsOptions;
 use super::credentials::CredentialSource;
 use crate::receivers::cloud::{Environment, Ring};
 
-/// How long a token is valid. The signer libraries of AWS use the same time.
-const VALIDITY: Duration = Duration::from_mins(15);
+/// Matches the AWS signer libraries.
+const TOKEN_LIFETIME: Duration = Duration::from_mins(15);
 
 #[derive(Debug, Default, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
@@ -29,14 +29,14 @@ pub(crate) struct MskOptions {
 pub(crate) struct MskTokenSource(CredentialSource);
 
 impl MskOptions {
-    /// Returns the source of tokens. The default region is taken from `broker`, a host name such as
+    /// Creates the token source. The region defaults to the one in the `broker` hostname, such as
     /// `b-1.alerts.a1b2c3.c2.kafka.eu-central-1.amazonaws.com`.
     pub(crate) fn source(self, broker: &str) -> Result<MskTokenSource, OptionError> {
         let region = broker
             .split_once(".amazonaws.com")
-            .and_then(|(start, _)| start.rsplit('.').next());
+            .and_then(|(prefix, _)| prefix.rsplit('.').next());
         let credentials = self.aws.credentials(
-            Environment::of_receiver(&HttpOptions::default()),
+            Environment::for_receiver(&HttpOptions::default()),
             region,
             true,
         );
@@ -64,7 +64,7 @@ impl MskTokenSource {
                 &context,
                 &mut head,
                 Some(&self.0.get().await?),
-                Some(VALIDITY),
+                Some(TOKEN_LIFETIME),
             )
             .await?;
 

@@ -1,5 +1,5 @@
-//! Alerts as Detection Findings (https://schema.ocsf.io/1.1.0/classes/detection_finding) in a
-//! Parquet file.
+//! Encodes alerts as OCSF Detection Findings
+//! (https://schema.ocsf.io/1.1.0/classes/detection_finding) in Parquet.
 
 use std::sync::Arc;
 
@@ -13,7 +13,7 @@ use tiercel_alert::Priority;
 
 use crate::receivers::batches::Item;
 
-/// The function [`parquet()`] must write the columns in the order of this schema.
+/// [`parquet()`] must write the columns in this order.
 const SCHEMA: &str = "message detection_finding {
     required int32 activity_id;
     required int32 category_uid;
@@ -35,25 +35,22 @@ const SCHEMA: &str = "message detection_finding {
     }
 }";
 
-/// The IDs of OCSF for the activity Create, the category Findings and the class Detection Finding.
-const ACTIVITY: i32 = 1;
-const CATEGORY: i32 = 2;
-const CLASS: i32 = 2004;
+const ACTIVITY_CREATE: i32 = 1;
+const CATEGORY_FINDINGS: i32 = 2;
+const CLASS_DETECTION_FINDING: i32 = 2004;
 const UNKNOWN_DEVICE: i32 = 0;
 
-/// The time of an alert is used only if it is this close to the time of its arrival. Each day has
-/// its own object, so a sender could otherwise cause one object for each of its alerts.
-const CLOCK_ERROR_MAX_MS: u64 = 30 * 24 * 3_600_000;
+/// An alert's timestamp is trusted only if it is this close to the arrival time. Objects are
+/// partitioned by day, so a sender could otherwise force one object per alert.
+const CLOCK_SKEW_MAX_MS: u64 = 30 * 24 * 3_600_000;
 
-/// Returns the time of the event, in milliseconds.
-pub(super) fn time(item: &Item) -> i64 {
+pub(super) fn event_time_ms(item: &Item) -> i64 {
     let time = Some(item.alert.time.0 / 1_000_000)
-        .filter(|time| time.abs_diff(item.at.0) <= CLOCK_ERROR_MAX_MS);
+        .filter(|time| time.abs_diff(item.at.0) <= CLOCK_SKEW_MAX_MS);
     i64::try_from(time.unwrap_or(item.at.0)).unwrap_or_default()
 }
 
-/// Returns a Parquet file with a row for each item, in the event format OCSF. It is written column
-/// by column: each call of `write` fills the next column of [`SCHEMA`].
+/// Encodes `items` as a Parquet file with one row per item.
 pub(super) fn parquet(items: &[&Item]) -> Result<Vec<u8>> {
     let properties = WriterProperties::builder()
         .set_compression(Compression::SNAPPY)
@@ -63,32 +60,31 @@ pub(super) fn parquet(items: &[&Item]) -> Result<Vec<u8>> {
         Arc::new(parse_message_type(SCHEMA)?),
         Arc::new(properties),
     )?;
-    let mut rows = file.next_row_group()?;
+    let mut row_group = file.next_row_group()?;
 
-    // The columns from `activity_id` to `time`. The last argument of `write` is `None` for each
-    // column that has exactly one value in each row.
+    // Columns `activity_id` through `time`.
     let constant_column = |number: i32| vec![number; items.len()];
     let severities = items
         .iter()
         .map(|item| severity(item.alert.priority))
         .collect();
     for numbers in [
-        constant_column(ACTIVITY),
-        constant_column(CATEGORY),
-        constant_column(CLASS),
+        constant_column(ACTIVITY_CREATE),
+        constant_column(CATEGORY_FINDINGS),
+        constant_column(CLASS_DETECTION_FINDING),
         severities,
     ] {
-        write::<Int32Type>(&mut rows, &numbers, None)?;
+        write_column::<Int32Type>(&mut row_group, &numbers, None)?;
     }
 
-    // OCSF defines `type_uid` as this combination of the class and the activity.
-    let type_uids = vec![i64::from(CLASS * 100 + ACTIVITY); items.len()];
-    write::<Int64Type>(&mut rows, &type_uids, None)?;
-    let times: Vec<_> = items.iter().map(|item| time(item)).collect();
-    write::<Int64Type>(&mut rows, &times, None)?;
+    // OCSF derives `type_uid` from the class and activity.
+    let type_uids = vec![i64::from(CLASS_DETECTION_FINDING * 100 + ACTIVITY_CREATE); items.len()];
+    write_column::<Int64Type>(&mut row_group, &type_uids, None)?;
+    let times: Vec<_> = items.iter().map(|item| event_time_ms(item)).collect();
+    write_column::<Int64Type>(&mut row_group, &times, None)?;
 
-    // The columns from `message` to `device.type_id`.
-    let texts: [fn(&Item) -> &str; _] = [
+    // Columns `message` through `device.type_id`.
+    let getters: [fn(&Item) -> &str; _] = [
         |item| &item.alert.output,   // message
         |item| &item.json,           // raw_data
         |_| "1.1.0",                 // metadata.version
@@ -99,38 +95,40 @@ pub(super) fn parquet(items: &[&Item]) -> Result<Vec<u8>> {
         |item| &item.alert.rule,     // finding_info.title
         |item| &item.alert.hostname, // device.hostname
     ];
-    for text in texts {
-        let column: Vec<_> = items.iter().map(|item| text(item).into()).collect();
-        write::<ByteArrayType>(&mut rows, &column, None)?;
+    for getter in getters {
+        let column: Vec<_> = items.iter().map(|item| getter(item).into()).collect();
+        write_column::<ByteArrayType>(&mut row_group, &column, None)?;
     }
-    write::<Int32Type>(&mut rows, &constant_column(UNKNOWN_DEVICE), None)?;
+    write_column::<Int32Type>(&mut row_group, &constant_column(UNKNOWN_DEVICE), None)?;
 
-    // The map `unmapped` is a column of keys and a column of values.
+    // The `unmapped` map is stored as a key column and a value column.
     let mut repetitions = Vec::new();
     let mut keys = Vec::new();
     let mut values = Vec::new();
     for (index, (key, value)) in items.iter().flat_map(|item| unmapped(item).enumerate()) {
-        // In Parquet, the repetition level 0 starts the map of a new row, and 1 continues it.
+        // Repetition level 0 starts a new row's map, and 1 continues it.
         repetitions.push(i16::from(index > 0));
         keys.push(key);
         values.push(value);
     }
-    for texts in [keys, values] {
-        write::<ByteArrayType>(&mut rows, &texts, Some(&repetitions))?;
+    for strings in [keys, values] {
+        write_column::<ByteArrayType>(&mut row_group, &strings, Some(&repetitions))?;
     }
 
-    rows.close()?;
+    row_group.close()?;
     file.into_inner()
 }
 
-/// Writes the next column. A column of a map needs `repetitions`, which has 0 for the first entry
-/// of each row and 1 for further entries. Every row must have at least one entry.
-fn write<T: DataType>(
-    rows: &mut SerializedRowGroupWriter<'_, Vec<u8>>,
+/// Writes the next column. Map columns need `repetitions`: 0 for each row's first entry and 1 for
+/// the rest. Every row must have at least one entry.
+fn write_column<T: DataType>(
+    row_group: &mut SerializedRowGroupWriter<'_, Vec<u8>>,
     values: &[T::T],
     repetitions: Option<&[i16]>,
 ) -> Result<()> {
-    let mut column = rows.next_column()?.expect("the schema has each column");
+    let mut column = row_group
+        .next_column()?
+        .expect("schema should have another column");
     let definitions = repetitions.map(|_| vec![1; values.len()]);
     column
         .typed::<T>()
@@ -138,9 +136,9 @@ fn write<T: DataType>(
     column.close()
 }
 
-/// Returns the values of an alert for which OCSF has no attribute: source, tags and output fields.
+/// Returns the alert values that have no OCSF attribute: source, tags and output fields.
 fn unmapped(item: &Item) -> impl Iterator<Item = (ByteArray, ByteArray)> {
-    let own = [
+    let metadata = [
         ("source", item.alert.source.to_string()),
         ("tags", item.alert.tags.join(",")),
     ];
@@ -148,15 +146,16 @@ fn unmapped(item: &Item) -> impl Iterator<Item = (ByteArray, ByteArray)> {
         .alert
         .fields
         .iter()
-        .map(|(name, value)| (&**name, value.texts().join(",")));
+        .map(|(name, value)| (&**name, value.to_strings().join(",")));
     let fields =
         fields.filter(|(name, value)| !value.is_empty() && !["source", "tags"].contains(name));
-    own.into_iter()
+    metadata
+        .into_iter()
         .chain(fields)
         .map(|(name, value)| (name.into(), value.into_bytes().into()))
 }
 
-/// Returns the severity of OCSF, from 1 (Informational) to 6 (Fatal), as falcosidekick does.
+/// Maps a priority to an OCSF severity, from 1 (Informational) to 6 (Fatal), as falcosidekick does.
 fn severity(priority: Priority) -> i32 {
     match priority {
         Priority::Debug | Priority::Informational => 1,

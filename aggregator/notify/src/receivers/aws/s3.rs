@@ -1,4 +1,4 @@
-//! Objects with compressed JSON lines.
+//! Amazon S3 receiver.
 
 use std::num::NonZeroUsize;
 
@@ -15,26 +15,28 @@ use super::client::{AwsClient, AwsOptions};
 use crate::message::percent_encode;
 use crate::options::{BuiltReceiver, Context, Mode, ReceiverConfig};
 use crate::receivers::batches::{
-    BatchReceiver, Item, ItemError, OBJECT_INTERVAL_DEFAULT, Service, object, object_batching,
+    BatchReceiver, Item, ItemError, OBJECT_INTERVAL_DEFAULT, Service, encode_object,
+    object_batching,
 };
 use crate::{Batching, DeliveryError};
 
-/// Stores alerts as objects in Amazon S3 or, with `url`, a compatible store. Each object contains a
-/// batch as compressed JSON lines. Encryption, storage class and ACL are set with `headers`.
+/// Stores alerts in Amazon S3, or in an S3-compatible store if `url` is set. Each object holds one
+/// batch as compressed JSON Lines. Use `headers` to set the encryption, storage class and ACL.
 #[derive(Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct S3Config {
-    /// Bucket.
+    /// Bucket name.
     bucket: String,
-    /// Start of the keys. They continue with date, hour and the ID of the first alert.
+    /// Object key prefix. The date, hour and first alert's ID are appended to it.
     #[serde(default)]
     prefix: String,
-    /// Whether the bucket is in the path instead of the host name. Default: true with `url`,
-    /// otherwise false.
+    /// Whether to put the bucket name in the path instead of the hostname. Default: true if `url`
+    /// is set, otherwise false.
     force_path_style: Option<bool>,
-    /// An object is written when it has this many alerts, or fewer that are very large. Default: 10000.
+    /// Maximum number of alerts per object. Very large alerts result in smaller batches. Default:
+    /// 10000.
     batch_size: Option<NonZeroUsize>,
-    /// A smaller one is written when its first alert has waited for this time. Default: 30s.
+    /// Maximum time an alert waits before a partial batch is written. Default: 30s.
     batch_interval: Option<TimeSpan>,
     #[serde(flatten)]
     aws: AwsOptions,
@@ -43,7 +45,7 @@ pub(crate) struct S3Config {
 #[derive(Debug)]
 pub(super) struct Bucket {
     pub(super) client: AwsClient,
-    /// The path of the bucket in the URL. It is empty if the bucket is part of the host name.
+    /// The bucket's URL path. Empty if the bucket name is part of the hostname.
     path: String,
 }
 
@@ -83,17 +85,17 @@ impl ReceiverConfig for S3Config {
 impl Bucket {
     pub(super) fn new(
         name: &str,
-        is_in_path: Option<bool>,
+        force_path_style: Option<bool>,
         aws: AwsOptions,
         http: HttpOptions,
     ) -> Result<Self, OptionError> {
         let is_aws = http.url.is_none() && http.url_file.is_none();
-        // The certificate of AWS is not valid for the host name of a bucket with a dot in its name.
-        let is_in_path = is_in_path.unwrap_or(!is_aws || name.contains('.'));
-        let client = aws.client("s3", None, (!is_in_path).then_some(name), http)?;
+        // S3's wildcard certificate doesn't cover bucket names that contain dots.
+        let path_style = force_path_style.unwrap_or(!is_aws || name.contains('.'));
+        let client = aws.client("s3", None, (!path_style).then_some(name), http)?;
         Ok(Self {
             client,
-            path: if is_in_path {
+            path: if path_style {
                 format!("/{}", percent_encode(name))
             } else {
                 String::new()
@@ -105,7 +107,7 @@ impl Bucket {
         format!("{}{}", self.client.target(), self.path)
     }
 
-    /// Stores an object under `key`, or replaces the object that has this key.
+    /// Creates or overwrites the object at `key`.
     pub(super) async fn put(
         &self,
         key: &str,
@@ -153,7 +155,7 @@ impl Service for JsonObjects {
         items: &'a [Item],
     ) -> BoxFuture<'a, Result<Vec<ItemError>, DeliveryError>> {
         Box::pin(async {
-            let (key, content) = object(&self.prefix, items);
+            let (key, content) = encode_object(&self.prefix, items);
             self.bucket.put(&key, "application/gzip", content).await?;
             Ok(Vec::new())
         })

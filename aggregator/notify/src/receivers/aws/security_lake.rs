@@ -1,4 +1,4 @@
-//! Objects of a custom source of Security Lake
+//! Amazon Security Lake receiver, which acts as a custom source
 //! (https://docs.aws.amazon.com/security-lake/latest/userguide/custom-sources.html).
 
 use std::collections::BTreeMap;
@@ -19,23 +19,25 @@ use crate::options::{BuiltReceiver, Context, Mode, ReceiverConfig};
 use crate::receivers::batches::{BatchReceiver, Item, ItemError, Service, object_batching};
 use crate::{Batching, DeliveryError};
 
-/// The shortest interval between objects that AWS recommends.
+/// The minimum write interval that AWS recommends.
 const INTERVAL_DEFAULT: Duration = Duration::from_mins(5);
 
-/// Stores alerts in Amazon Security Lake, as Parquet. Create a custom source with the event class
-/// Detection Finding (2004) of OCSF; its page shows bucket, prefix, role and external ID.
+/// Stores alerts in Amazon Security Lake as Parquet files. Create a custom source with the OCSF
+/// event class Detection Finding (2004). The source's page shows the bucket, prefix, role and
+/// external ID.
 #[derive(Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct SecurityLakeConfig {
-    /// Bucket.
+    /// Bucket name.
     bucket: String,
-    /// Start of the keys, such as `ext/tiercel`. They continue with region, account and day.
+    /// Object key prefix, such as `ext/tiercel`. The region, account and day are appended to it.
     prefix: String,
-    /// The account whose alerts these are, or `external`.
+    /// ID of the AWS account that the alerts belong to, or `external`.
     account_id: String,
-    /// An object is written when it has this many alerts, or fewer that are very large. Default: 10000.
+    /// Maximum number of alerts per object. Very large alerts result in smaller batches. Default:
+    /// 10000.
     batch_size: Option<NonZeroUsize>,
-    /// A smaller one is written when its first alert has waited for this time. Default: 5m.
+    /// Maximum time an alert waits before a partial batch is written. Default: 5m.
     batch_interval: Option<TimeSpan>,
     #[serde(flatten)]
     aws: AwsOptions,
@@ -44,7 +46,7 @@ pub(crate) struct SecurityLakeConfig {
 #[derive(Debug)]
 struct Source {
     bucket: Bucket,
-    /// The start of all object keys: prefix, region and account. The day follows it.
+    /// The part of the object key before the day: prefix, region and account.
     partition: String,
     batching: Batching,
 }
@@ -91,30 +93,28 @@ impl Service for Source {
         self.batching
     }
 
-    /// Stores the items as Parquet files. An error fails all items, so the list of failed items is
-    /// always empty.
+    /// Stores the items as Parquet files. Any error fails the whole batch.
     fn send<'a>(
         &'a self,
         items: &'a [Item],
     ) -> BoxFuture<'a, Result<Vec<ItemError>, DeliveryError>> {
         Box::pin(async move {
-            // Security Lake expects a separate object for each day, with its events in order of
-            // time.
+            // Security Lake expects one object per day, with events in chronological order.
             let mut days: BTreeMap<String, Vec<&Item>> = BTreeMap::new();
             for item in items {
-                let time = rfc3339(UnixMillis(ocsf::time(item).unsigned_abs()));
+                let time = rfc3339(UnixMillis(ocsf::event_time_ms(item).unsigned_abs()));
                 let day = time[.."YYYY-MM-DD".len()].replace('-', "");
                 days.entry(day).or_default().push(item);
             }
 
             for (day, mut items) in days {
-                // The object is named after its first item, so a repeated batch replaces it.
+                // Name the object after its first item so that a retry overwrites it.
                 let key = format!(
                     "{}/eventDay={day}/{}.parquet",
                     self.partition,
                     items[0].object_name()
                 );
-                items.sort_by_key(|item| ocsf::time(item));
+                items.sort_by_key(|item| ocsf::event_time_ms(item));
                 let may_have_arrived = false;
                 let content = ocsf::parquet(&items)
                     .map_err(|error| DeliveryError::retryable(may_have_arrived, error))?;

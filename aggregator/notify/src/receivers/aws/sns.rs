@@ -1,4 +1,4 @@
-//! Messages of a topic.
+//! Amazon SNS receiver.
 
 use std::collections::BTreeMap;
 
@@ -8,20 +8,21 @@ use serde::Deserialize;
 use tiercel_alert::{Alert, FieldValue};
 use tiercel_http_client::{HttpOptions, Method, OptionError, read_text};
 
-use super::client::{AwsClient, AwsOptions, region_of};
-use super::sqs::{MESSAGE_GROUP, message};
+use super::client::{AwsClient, AwsOptions, region_from_arn};
+use super::sqs::{MESSAGE_GROUP, escape_noncharacters};
 use crate::DeliveryError;
 use crate::options::{BuiltReceiver, Context, Mode, ReceiverConfig};
 use crate::receivers::batches::{BatchReceiver, Item, ItemError, Service};
 
-/// Publishes alerts to Amazon SNS. FIFO topics get the ID of the alert as deduplication ID.
+/// Publishes alerts to Amazon SNS. FIFO topics use the alert ID as the deduplication ID.
 #[derive(Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct SnsConfig {
-    /// ARN of the topic.
+    /// Topic ARN.
     topic_arn: String,
-    /// `json` (default) is the document. `text` is the output of the rule, with message attributes
-    /// for filter policies: `priority`, `rule`, `source`, `tags`, `hostname` and the output fields.
+    /// Message format. `json` (default) sends the JSON document. `text` sends the rule output, with
+    /// message attributes for filter policies: `priority`, `rule`, `source`, `tags`, `hostname` and
+    /// the output fields.
     #[serde(default)]
     format: Format,
     #[serde(flatten)]
@@ -49,13 +50,13 @@ impl ReceiverConfig for SnsConfig {
     const EXAMPLE: &'static str = "topic_arn: arn:aws:sns:eu-central-1:123456789012:alerts";
     type Shared = HttpOptions;
 
-    // Most topics have people as subscribers.
+    // Most topics have human subscribers.
     const MODES: &'static [Mode] = &[Mode::Notify, Mode::Archive];
 
     fn build(self, http: HttpOptions, context: &Context<'_>) -> Result<BuiltReceiver, OptionError> {
         let client = self
             .aws
-            .client("sns", region_of(&self.topic_arn), None, http)?;
+            .client("sns", region_from_arn(&self.topic_arn), None, http)?;
         Ok(BatchReceiver::build(
             Topic {
                 client,
@@ -68,7 +69,7 @@ impl ReceiverConfig for SnsConfig {
 }
 
 impl Topic {
-    /// Returns the form of a `PublishBatch` request. The ID of each entry is its index.
+    /// Returns the form-encoded body of a `PublishBatch` request. Each entry's ID is its index.
     fn form(&self, items: &[Item]) -> String {
         let mut form = form_urlencoded::Serializer::new(String::new());
         form.extend_pairs([
@@ -77,17 +78,16 @@ impl Topic {
             ("TopicArn", &self.arn),
         ]);
 
-        // A form has no lists, so each key contains the number of its entry, counted from 1.
+        // Form encoding has no lists, so each key includes a 1-based entry number.
         for (index, item) in items.iter().enumerate() {
             let key =
                 |name: &str| format!("PublishBatchRequestEntries.member.{}.{name}", index + 1);
             let is_text = self.format == Format::Text;
 
-            // Both `printable` and `message` replace the characters that SNS rejects.
             let text = if is_text {
-                printable(&item.alert.output)
+                replace_invalid_xml_chars(&item.alert.output)
             } else {
-                message(&item.json)
+                escape_noncharacters(&item.json)
             };
             form.append_pair(&key("Id"), &index.to_string())
                 .append_pair(&key("Message"), &text);
@@ -112,63 +112,61 @@ impl Topic {
     }
 }
 
-/// A message attribute, by which subscribers can filter.
+/// A message attribute that subscribers can filter on.
 struct Attribute {
     data_type: &'static str,
     value: String,
 }
 
-/// Returns the message attributes of an alert by name, without those that SNS rejects
+/// Returns an alert's message attributes by name, omitting any that SNS would reject
 /// (https://docs.aws.amazon.com/sns/latest/dg/sns-message-attributes.html).
 fn attributes(alert: &Alert) -> BTreeMap<String, Attribute> {
     let fields = alert.fields.iter().map(|(name, value)| {
         let is_number = matches!(value, FieldValue::Signed(_) | FieldValue::Unsigned(_));
         let attribute = Attribute {
             data_type: if is_number { "Number" } else { "String" },
-            value: printable(&value.texts().join(",")),
+            value: replace_invalid_xml_chars(&value.to_strings().join(",")),
         };
 
-        // SNS allows no brackets in names, so `proc.aname[2]` becomes `proc.aname.2`.
+        // SNS doesn't allow brackets in names, so `proc.aname[2]` becomes `proc.aname.2`.
         (name.replace('[', ".").replace(']', ""), attribute)
     });
 
     let tags = alert.tags.join(",");
-    let own = [
+    let metadata = [
         ("priority", alert.priority.name()),
         ("rule", &*alert.rule),
         ("source", &*alert.source),
         ("tags", &*tags),
         ("hostname", &*alert.hostname),
     ];
-    let own = own.map(|(name, value)| {
+    let metadata = metadata.map(|(name, value)| {
         let attribute = Attribute {
             data_type: "String",
-            value: printable(value),
+            value: replace_invalid_xml_chars(value),
         };
         (name.to_owned(), attribute)
     });
 
     fields
-        .chain(own)
-        .filter(|(name, attribute)| !attribute.value.is_empty() && is_attribute_name(name))
+        .chain(metadata)
+        .filter(|(name, attribute)| !attribute.value.is_empty() && is_valid_attribute_name(name))
         .collect()
 }
 
-/// Whether SNS accepts a name: words with dots between them, and without a prefix of AWS.
-fn is_attribute_name(name: &str) -> bool {
+/// SNS attribute names are dot-separated words and can't use a prefix reserved by AWS.
+fn is_valid_attribute_name(name: &str) -> bool {
     let is_word_byte = |byte: u8| byte.is_ascii_alphanumeric() || b"_-".contains(&byte);
     let is_word = |part: &str| !part.is_empty() && part.bytes().all(is_word_byte);
 
-    let lower_case = name.to_ascii_lowercase();
-    let is_reserved = lower_case.starts_with("aws.") || lower_case.starts_with("amazon.");
+    let lowercase = name.to_ascii_lowercase();
+    let is_reserved = lowercase.starts_with("aws.") || lowercase.starts_with("amazon.");
     name.split('.').all(is_word) && !is_reserved
 }
 
-/// Replaces the characters that XML cannot contain.
-fn printable(text: &str) -> String {
-    let is_invalid = |letter: char| {
-        letter < ' ' && !"\t\n\r".contains(letter) || matches!(letter, '\u{fffe}' | '\u{ffff}')
-    };
+fn replace_invalid_xml_chars(text: &str) -> String {
+    let is_invalid =
+        |c: char| c < ' ' && !"\t\n\r".contains(c) || matches!(c, '\u{fffe}' | '\u{ffff}');
     text.replace(is_invalid, "?")
 }
 
@@ -181,8 +179,8 @@ impl Service for Topic {
         self.arn.clone()
     }
 
-    /// Publishes the items in one request. Returns those that SNS has not accepted. The `Id` of an
-    /// entry is the index of its item, and `SenderFault` means that a retry would fail again.
+    /// Publishes the items in one request and returns the failures. `SenderFault` marks a failure
+    /// as permanent.
     fn send<'a>(
         &'a self,
         items: &'a [Item],
@@ -198,13 +196,13 @@ impl Service for Topic {
                 .await?;
 
             let text = read_text(response).await?;
-            // The XML element `Failed` has one `member` for each entry that SNS did not accept.
+            // The `Failed` element has one `member` per rejected entry.
             let failed = element(&text, "Failed")
                 .unwrap_or_default()
                 .split("</member>")
-                .filter_map(|failed| {
-                    let index = element(failed, "Id")?.parse().ok()?;
-                    let value = |name| element(failed, name).unwrap_or_default();
+                .filter_map(|entry| {
+                    let index = element(entry, "Id")?.parse().ok()?;
+                    let value = |name| element(entry, name).unwrap_or_default();
                     let reason = format!("{}: {}", value("Code"), value("Message"));
                     Some(ItemError {
                         index,
@@ -217,8 +215,8 @@ impl Service for Topic {
     }
 }
 
-/// Returns the text of the first XML element called `name`. A plain search suffices, because
-/// responses of AWS contain neither attributes nor comments.
+/// Returns the text of the first XML element called `name`. A substring search is enough because
+/// AWS responses have no attributes or comments.
 pub(super) fn element<'a>(xml: &'a str, name: &str) -> Option<&'a str> {
     let (_, rest) = xml.split_once(&format!("<{name}>"))?;
     Some(rest.split_once(&format!("</{name}>"))?.0)

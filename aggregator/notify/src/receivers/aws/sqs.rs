@@ -1,4 +1,4 @@
-//! Messages of a queue.
+//! Amazon SQS receiver.
 
 use futures::future::BoxFuture;
 use schemars::JsonSchema;
@@ -11,14 +11,14 @@ use crate::DeliveryError;
 use crate::options::{BuiltReceiver, Context, Mode, ReceiverConfig};
 use crate::receivers::batches::{BatchReceiver, Item, ItemError, Service};
 
-/// All messages of a FIFO queue or topic are in one group, so that they stay in order.
+/// FIFO queues and topics use a single message group to preserve ordering.
 pub(super) const MESSAGE_GROUP: &str = "tiercel";
 
-/// Sends alerts to Amazon SQS. FIFO queues get the ID of the alert as deduplication ID.
+/// Sends alerts to Amazon SQS. FIFO queues use the alert ID as the deduplication ID.
 #[derive(Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct SqsConfig {
-    /// URL of the queue.
+    /// Queue URL.
     queue_url: String,
     #[serde(flatten)]
     aws: AwsOptions,
@@ -53,7 +53,7 @@ impl ReceiverConfig for SqsConfig {
                 reason: "expected https://sqs.REGION.amazonaws.com/ACCOUNT/QUEUE".to_owned(),
             })?;
 
-        // The URL of the queue also names the region, and the server unless one is configured.
+        // The queue URL provides the default region and endpoint.
         let region = url
             .host_str()
             .and_then(|host| host.strip_prefix("sqs.")?.split('.').next());
@@ -75,7 +75,7 @@ impl ReceiverConfig for SqsConfig {
 
 impl Service for Queue {
     // https://docs.aws.amazon.com/AWSSimpleQueueService/latest/APIReference/API_SendMessageBatch.html.
-    // Compatible services still have the former limit of 256 KiB.
+    // SQS-compatible services still enforce the old 256 KiB limit.
     const ITEMS_MAX: usize = 10;
     const BYTES_MAX: usize = 262_144;
 
@@ -83,19 +83,18 @@ impl Service for Queue {
         self.url.clone()
     }
 
-    /// Sends the items to the queue in one request, each with its index as its `Id`. Returns those
-    /// that SQS has not accepted. `SenderFault` means that a retry would fail again.
+    /// Sends the items in one request and returns the failures. `SenderFault` marks a failure as
+    /// permanent.
     fn send<'a>(
         &'a self,
         items: &'a [Item],
     ) -> BoxFuture<'a, Result<Vec<ItemError>, DeliveryError>> {
         Box::pin(async {
-            // A FIFO queue requires a message group, and drops messages whose ID it has seen.
-            // `message` replaces the characters that SQS rejects.
+            // FIFO queues require a message group and deduplicate messages by ID.
             let is_fifo = self.url.ends_with(".fifo");
             let entries = items.iter().enumerate().map(|(index, item)| {
                 let mut entry =
-                    json!({"Id": index.to_string(), "MessageBody": message(&item.json)});
+                    json!({"Id": index.to_string(), "MessageBody": escape_noncharacters(&item.json)});
                 if is_fifo {
                     entry["MessageGroupId"] = MESSAGE_GROUP.into();
                     entry["MessageDeduplicationId"] = item.id.as_str().into();
@@ -113,13 +112,13 @@ impl Service for Queue {
                 .as_array()
                 .into_iter()
                 .flatten()
-                .filter_map(|failed| {
-                    let index = failed["Id"].as_str()?.parse().ok()?;
-                    let reason = format!("{}: {}", failed["Code"], failed["Message"]);
+                .filter_map(|entry| {
+                    let index = entry["Id"].as_str()?.parse().ok()?;
+                    let reason = format!("{}: {}", entry["Code"], entry["Message"]);
                     Some(ItemError {
                         index,
                         reason,
-                        retryable: failed["SenderFault"] != true,
+                        retryable: entry["SenderFault"] != true,
                     })
                 });
             Ok(failed.collect())
@@ -127,8 +126,8 @@ impl Service for Queue {
     }
 }
 
-/// Escapes the two characters that JSON can contain, but messages of SQS and SNS cannot.
-pub(super) fn message(json: &str) -> String {
+/// Escapes the two characters that are valid in JSON but not in SQS or SNS messages.
+pub(super) fn escape_noncharacters(json: &str) -> String {
     json.replace('\u{fffe}', "\\ufffe")
         .replace('\u{ffff}', "\\uffff")
 }

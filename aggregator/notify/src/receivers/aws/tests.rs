@@ -27,12 +27,12 @@ use crate::receivers::cloud::Environment;
 use crate::testing::{Server, environment, free_port};
 use crate::{Archive, DeliveryError, examples, testing};
 
-/// The timeout is long because moto loads each service at its first request.
+/// Generous because moto loads each service on first use.
 const TIMEOUT: &str = "60s";
 
 const ROLE: &str = "arn:aws:iam::123456789012:role/alerts";
 
-/// A server with one account.
+/// An AWS-compatible server with a single account.
 struct Aws {
     server: Server,
     port: u16,
@@ -40,8 +40,8 @@ struct Aws {
 }
 
 impl Aws {
-    /// Starts the emulator moto with one user, whose key is in the credentials file. Returns `None`
-    /// if moto is not installed.
+    /// Starts moto, creates a user and writes the user's key to the credentials file. Returns
+    /// `None` if moto is not installed.
     async fn start(port: u16) -> Option<Self> {
         let server = Server::start(
             "moto_server",
@@ -54,11 +54,11 @@ impl Aws {
             directory: tempfile::tempdir().unwrap(),
         };
 
-        // The emulator accepts any key until the check of signatures is turned on below.
+        // The emulator accepts any key until signature verification is enabled below.
         aws.write_credentials("anyone", "anything");
         let iam = aws.client("iam");
 
-        // The user `tiercel` gets a policy that allows everything, and then a key.
+        // Create a user with an allow-all policy and an access key.
         let policy = json!({"Version": "2012-10-17", "Statement": {"Effect": "Allow", "Action": "*", "Resource": "*"}});
         let policy = percent_encode(&policy.to_string());
         query(&iam, "CreateUser&UserName=tiercel&Version=2010-05-08").await;
@@ -71,12 +71,12 @@ impl Aws {
             element(&key, "AccessKeyId").unwrap(),
             element(&key, "SecretAccessKey").unwrap(),
         );
-        aws.check_signatures(true).await;
+        aws.set_signature_verification(true).await;
         Some(aws)
     }
 
-    async fn check_signatures(&self, is_on: bool) {
-        let unchecked_requests = if is_on { "0" } else { "inf" };
+    async fn set_signature_verification(&self, enabled: bool) {
+        let unchecked_requests = if enabled { "0" } else { "inf" };
         let body = unchecked_requests.into();
         self.client("moto")
             .send(Method::POST, "/moto-api/reset-auth", &[], body)
@@ -115,19 +115,19 @@ impl Aws {
         options["timeout"] = TIMEOUT.into();
         options["region"] = "eu-central-1".into();
         options["credentials_file"] = self.directory.path().join("credentials").to_str().into();
-        testing::archive_of(kind, &options)
+        testing::archive_from_json(kind, &options)
     }
 
-    /// Checks that a receiver stores three alerts exactly once. The first attempt must fail,
-    /// because the bucket, queue or stream does not exist until `create` is called. `read` returns
-    /// what the service has stored.
-    async fn check(
+    /// Asserts that a receiver stores three alerts exactly once. The first attempt must fail
+    /// because the bucket, queue or stream doesn't exist until `create` runs. `read` returns the
+    /// stored alerts.
+    async fn assert_stores_once(
         &self,
-        (kind, options, detects_duplicates): (&str, Value, bool),
+        (kind, options, deduplicates): (&str, Value, bool),
         create: impl AsyncFnOnce(),
         read: impl AsyncFnOnce() -> Vec<String>,
     ) {
-        // The alerts get the current time, because CloudWatch rejects old ones.
+        // Use the current time because CloudWatch rejects old events.
         let received_at = UnixMillis(Timestamp::now().as_millisecond().try_into().unwrap());
         let alerts = [1, 2, 3].map(|sequence| ArchiveAlert {
             received_at,
@@ -141,13 +141,12 @@ impl Aws {
         );
         create().await;
 
-        // The batch is stored and then repeated, which must not add anything. `store` returns the
-        // rejected alerts, of which there are none.
+        // Retrying the batch must be a no-op.
         assert_eq!(archive.store(&alerts).await.unwrap(), [], "{kind}");
         assert_eq!(archive.store(&alerts).await.unwrap(), [], "{kind}");
-        if detects_duplicates {
-            // A new receiver, as on a new leader, does not know what was sent. The service itself
-            // must detect the duplicates.
+        if deduplicates {
+            // A fresh receiver, like one on a new leader, has no record of what was sent, so the
+            // service has to deduplicate.
             assert_eq!(
                 self.archive(kind, options).store(&alerts).await.unwrap(),
                 [],
@@ -170,11 +169,11 @@ impl Aws {
             .call("AmazonSQS.ReceiveMessage", &body)
             .await
             .unwrap();
-        texts(&messages["Messages"], "Body")
+        strings_at(&messages["Messages"], "Body")
     }
 
-    /// Returns the lines of all objects in the bucket `alerts`. Each object must be below the
-    /// prefix `a b` and be named after the example alert 1.
+    /// Returns the lines of every object in the `alerts` bucket. Asserts that each object is under
+    /// the `a b` prefix and named after example alert 1.
     async fn read_bucket(&self) -> Vec<String> {
         let s3 = self.client("s3");
         let get = async |path: &str| {
@@ -192,7 +191,7 @@ impl Aws {
             .skip(1)
             .map(|object| element(object, "Key").unwrap())
         {
-            // A key is the prefix, the date (whose year begins with 20), and the ID of an alert.
+            // Keys consist of the prefix, the date (20xx) and an alert ID.
             assert!(
                 key.starts_with("a b/20") && key.ends_with("/5Dw8mHX2wYZfADG6WaEB0l-3-1-1.json.gz"),
                 "{key}"
@@ -219,7 +218,7 @@ async fn query(client: &AwsClient, action: &str) -> String {
     response.unwrap().text().await.unwrap()
 }
 
-fn texts(values: &Value, key: &str) -> Vec<String> {
+fn strings_at(values: &Value, key: &str) -> Vec<String> {
     values
         .as_array()
         .into_iter()
@@ -235,20 +234,17 @@ async fn each_service_stores_alerts_once_with_server() {
         return;
     };
 
-    // Each call of `check` sends three alerts before and after `create` has made the bucket, queue
-    // or stream, and asserts that `read` finds each alert once. Its tuple has the kind of receiver,
-    // its options, and whether the service itself detects duplicates. S3 does, because a repeated
-    // batch has the same key.
+    // S3 deduplicates because a retried batch has the same key.
     let s3 = aws.client("s3");
     let create = async || {
         drop(
-            s3.send(Method::PUT, "/alerts", &[], BUCKET.into())
+            s3.send(Method::PUT, "/alerts", &[], CREATE_BUCKET_BODY.into())
                 .await
                 .unwrap(),
         )
     };
     let options = json!({"bucket": "alerts", "prefix": "/a b/", "headers": {"X-Amz-Storage-Class": "STANDARD_IA"}});
-    aws.check(("s3", options, true), create, async || {
+    aws.assert_stores_once(("s3", options, true), create, async || {
         aws.read_bucket().await
     })
     .await;
@@ -266,7 +262,7 @@ async fn each_service_stores_alerts_once_with_server() {
     let read = async || {
         let stream =
             json!({"logGroupName": "alerts", "logStreamName": "tiercel", "startFromHead": true});
-        texts(
+        strings_at(
             &logs
                 .call("Logs_20140328.GetLogEvents", &stream)
                 .await
@@ -274,14 +270,14 @@ async fn each_service_stores_alerts_once_with_server() {
             "message",
         )
     };
-    aws.check(
+    aws.assert_stores_once(
         ("cloudwatch_logs", json!({"log_group": "alerts"}), false),
         create,
         read,
     )
     .await;
 
-    // Of the two kinds of SQS queues, only a FIFO queue detects duplicates.
+    // SQS deduplicates only in FIFO queues.
     let sqs = aws.client("sqs");
     for (name, attributes) in [
         ("plain", json!({})),
@@ -291,7 +287,7 @@ async fn each_service_stores_alerts_once_with_server() {
         let queue = json!({"QueueName": name, "Attributes": attributes});
         let create = async || drop(sqs.call("AmazonSQS.CreateQueue", &queue).await.unwrap());
         let options = json!({"queue_url": url});
-        aws.check(
+        aws.assert_stores_once(
             ("sqs", options, name.ends_with(".fifo")),
             create,
             async || aws.read_queue(&url).await,
@@ -299,7 +295,7 @@ async fn each_service_stores_alerts_once_with_server() {
         .await;
     }
 
-    // An SNS topic cannot be read, so its messages are read from a queue that subscribes to it.
+    // SNS topics can't be read directly, so subscribe a queue to the topic.
     let sns = aws.client("sns");
     let arn = "arn:aws:sns:eu-central-1:123456789012:topic";
     let queue = json!({"QueueName": "subscriber"});
@@ -319,10 +315,10 @@ async fn each_service_stores_alerts_once_with_server() {
         aws.read_queue(&format!("{}/123456789012/subscriber", aws.url()))
             .await
     };
-    aws.check(("sns", json!({"topic_arn": arn}), false), create, read)
+    aws.assert_stores_once(("sns", json!({"topic_arn": arn}), false), create, read)
         .await;
 
-    // Kinesis is read from the start of its only shard.
+    // Read the only Kinesis shard from the beginning.
     let kinesis = aws.client("kinesis");
     let call = async |operation: &str, body| {
         kinesis
@@ -344,12 +340,12 @@ async fn each_service_stores_alerts_once_with_server() {
         let iterator = call("GetShardIterator", shard).await["ShardIterator"].clone();
         let records = call("GetRecords", json!({"ShardIterator": iterator})).await;
         let decode = |data: String| String::from_utf8(STANDARD.decode(data).unwrap()).unwrap();
-        texts(&records["Records"], "Data")
+        strings_at(&records["Records"], "Data")
             .into_iter()
             .map(decode)
             .collect()
     };
-    aws.check(
+    aws.assert_stores_once(
         ("kinesis", json!({"stream_name": "alerts"}), false),
         create,
         read,
@@ -386,12 +382,12 @@ async fn minio_stores_each_batch_once_with_server() {
 
     // MinIO verifies signatures, so a wrong key fails.
     minio.write_credentials("minioadmin", "wrong");
-    let error = testing::store(&*minio.archive("s3", json!({"bucket": "alerts"})), [1])
+    let error = testing::store_examples(&*minio.archive("s3", json!({"bucket": "alerts"})), [1])
         .await
         .unwrap_err();
     assert!(error.contains("SignatureDoesNotMatch"), "{error}");
 
-    // With the default account of MinIO, `check` asserts that repeated batches are stored once.
+    // Switch to MinIO's default credentials.
     minio.write_credentials("minioadmin", "minioadmin");
     let create = async || {
         drop(
@@ -402,11 +398,11 @@ async fn minio_stores_each_batch_once_with_server() {
                 .unwrap(),
         )
     };
-    let detects_duplicates = true;
+    let deduplicates = true;
     let options =
         json!({"bucket": "alerts", "prefix": "a b", "headers": {"X-Amz-Meta-Source": "tiercel"}});
     minio
-        .check(("s3", options, detects_duplicates), create, async || {
+        .assert_stores_once(("s3", options, deduplicates), create, async || {
             minio.read_bucket().await
         })
         .await;
@@ -414,7 +410,7 @@ async fn minio_stores_each_batch_once_with_server() {
 
 /// Tests `lambda` against an emulator (moto).
 #[tokio::test]
-async fn function_is_invoked_with_server() {
+async fn invokes_lambda_function_with_server() {
     let Some(aws) = Aws::start(free_port()).await else {
         return;
     };
@@ -440,9 +436,8 @@ async fn function_is_invoked_with_server() {
     let error = archive.store(&alerts).await.unwrap_err();
     assert!(error.to_string().contains("returned 404"), "{error}");
 
-    // Once the function exists, the invocation succeeds and no alert is rejected. Without Docker,
-    // moto runs no code, so an empty ZIP file will do. A function also needs a role, whose policy
-    // is an empty object (`%7B%7D`).
+    // Create the function. moto doesn't run code without Docker, so an empty ZIP file will do. The
+    // function also needs a role, whose policy is an empty object (`%7B%7D`).
     post("/moto-api/config", json!({"lambda": {"use_docker": false}})).await;
     query(
         &aws.client("iam"),
@@ -458,10 +453,10 @@ async fn function_is_invoked_with_server() {
     assert_eq!(archive.store(&alerts).await.unwrap(), []);
 }
 
-const BUCKET: &str = "<CreateBucketConfiguration><LocationConstraint>eu-central-1</LocationConstraint></CreateBucketConfiguration>";
+const CREATE_BUCKET_BODY: &str = "<CreateBucketConfiguration><LocationConstraint>eu-central-1</LocationConstraint></CreateBucketConfiguration>";
 
 #[tokio::test]
-async fn alerts_wait_for_the_server_and_valid_credentials_with_server() {
+async fn outages_and_bad_credentials_are_retryable_with_server() {
     let port = free_port();
     let Some(aws) = Aws::start(port).await else {
         return;
@@ -469,7 +464,7 @@ async fn alerts_wait_for_the_server_and_valid_credentials_with_server() {
     let create = async |aws: &Aws| {
         drop(
             aws.client("s3")
-                .send(Method::PUT, "/alerts", &[], BUCKET.into())
+                .send(Method::PUT, "/alerts", &[], CREATE_BUCKET_BODY.into())
                 .await
                 .unwrap(),
         )
@@ -478,8 +473,7 @@ async fn alerts_wait_for_the_server_and_valid_credentials_with_server() {
     let archive = aws.archive("s3", json!({"bucket": "alerts", "prefix": "a b"}));
     let alerts = [examples::archived(1)];
 
-    // With a wrong secret key or a wrong key ID, the alerts are to be sent again. An `x` in front
-    // of the value in the credentials file makes it wrong.
+    // A wrong secret key or key ID is retryable.
     let credentials = fs::read_to_string(aws.directory.path().join("credentials")).unwrap();
     for invalid in [
         credentials.replace("access_key=", "access_key=x"),
@@ -497,7 +491,7 @@ async fn alerts_wait_for_the_server_and_valid_credentials_with_server() {
         );
     }
 
-    // The server stops. The directory is kept, because the archive reads its credentials there.
+    // Stop the server but keep the directory, which holds the archive's credentials.
     let Aws {
         server, directory, ..
     } = aws;
@@ -514,7 +508,8 @@ async fn alerts_wait_for_the_server_and_valid_credentials_with_server() {
         "{error:?}"
     );
 
-    // A new server has a new key. The same archive succeeds once its file contains that key.
+    // The new server has a different key. The archive recovers once the credentials file is
+    // updated.
     let aws = Aws::start(port).await.unwrap();
     create(&aws).await;
     fs::copy(
@@ -546,9 +541,8 @@ fn source(
     )
 }
 
-/// Returns the credentials of `source`. Asserts that they are temporary and that `source` caches
-/// them.
-async fn check_temporary(source: CredentialSource) -> Credential {
+/// Asserts that `source` yields temporary credentials and caches them. Returns the credentials.
+async fn assert_temporary_credentials(source: CredentialSource) -> Credential {
     let credential = source.get().await.unwrap();
     assert!(
         credential.session_token.is_some() && credential.expires_in.is_some(),
@@ -562,32 +556,32 @@ async fn check_temporary(source: CredentialSource) -> Credential {
 }
 
 #[tokio::test]
-async fn roles_are_assumed_with_a_key_or_a_web_identity_with_server() {
+async fn assumes_role_using_key_or_web_identity_with_server() {
     let Some(aws) = Aws::start(free_port()).await else {
         return;
     };
     let (url, path) = (aws.url(), aws.directory.path().join("credentials"));
     let sts = ("AWS_ENDPOINT_URL_STS", &*url);
-    check_temporary(source(environment(&[sts]), Some(&path), Some(ROLE))).await;
-    // Requests with a web identity have no signature.
-    aws.check_signatures(false).await;
+    assert_temporary_credentials(source(environment(&[sts]), Some(&path), Some(ROLE))).await;
+    // Web identity requests are unsigned.
+    aws.set_signature_verification(false).await;
     let pod = [
         sts,
         ("AWS_WEB_IDENTITY_TOKEN_FILE", "/proc/self/comm"),
         ("AWS_ROLE_ARN", ROLE),
     ];
-    check_temporary(source(environment(&pod), None, None)).await;
-    check_temporary(source(environment(&pod), None, Some(ROLE))).await;
+    assert_temporary_credentials(source(environment(&pod), None, None)).await;
+    assert_temporary_credentials(source(environment(&pod), None, Some(ROLE))).await;
 }
 
 #[tokio::test]
-async fn role_of_a_profile_is_assumed_with_its_external_id_through_the_proxy_with_server() {
+async fn assumes_role_using_external_id_via_proxy_with_server() {
     let Some(aws) = Aws::start(free_port()).await else {
         return;
     };
 
-    // The role can be assumed only with the external ID `agreed`. `check_temporary` asserts that a
-    // source yields temporary credentials, which shows that it has assumed the role.
+    // The role requires the external ID `agreed`. Getting temporary credentials proves that the
+    // role was assumed.
     let trust = json!({"Version": "2012-10-17", "Statement": [{
         "Effect": "Allow", "Action": "sts:AssumeRole", "Principal": {"AWS": "arn:aws:iam::123456789012:user/tiercel"},
         "Condition": {"StringEquals": {"sts:ExternalId": "agreed"}},
@@ -599,7 +593,7 @@ async fn role_of_a_profile_is_assumed_with_its_external_id_through_the_proxy_wit
     )
     .await;
 
-    // First, the external ID comes from a profile. Each profile is named after its ID.
+    // External ID from a profile. Each profile is named after its ID.
     let home = aws.directory.path();
     fs::create_dir(home.join(".aws")).unwrap();
     fs::copy(home.join("credentials"), home.join(".aws/credentials")).unwrap();
@@ -612,7 +606,7 @@ async fn role_of_a_profile_is_assumed_with_its_external_id_through_the_proxy_wit
     )
     .unwrap();
 
-    // Only the proxy leads from the real host name of STS to the emulator.
+    // The real STS hostname reaches the emulator only through the proxy.
     let http = testing::proxy_with_tls(home, "sts.eu-central-1.amazonaws.com", aws.port).await;
     let with_profile = |profile| {
         let variables = environment(&[("HOME", home.to_str().unwrap()), ("AWS_PROFILE", profile)]);
@@ -624,14 +618,14 @@ async fn role_of_a_profile_is_assumed_with_its_external_id_through_the_proxy_wit
         let role = None;
         source(environment, credentials_file, role)
     };
-    check_temporary(with_profile("agreed")).await;
+    assert_temporary_credentials(with_profile("agreed")).await;
     let error = format!("{:#}", with_profile("guessed").get().await.unwrap_err());
     assert!(
         error.contains("profile `guessed`") && error.contains("returned 403 Forbidden"),
         "{error}"
     );
 
-    // Second, the external ID comes from the options of the receiver.
+    // External ID from the receiver options.
     let with_option = |id: &str| {
         let options = json!({"credentials_file": home.join("credentials"), "role_arn": ROLE, "external_id": id});
         let environment = Environment {
@@ -644,20 +638,20 @@ async fn role_of_a_profile_is_assumed_with_its_external_id_through_the_proxy_wit
             .credentials(environment, Some("eu-central-1"), is_aws)
             .unwrap()
     };
-    check_temporary(with_option("agreed")).await;
+    assert_temporary_credentials(with_option("agreed")).await;
     let error = format!("{:#}", with_option("guessed").get().await.unwrap_err());
     assert!(error.contains("returned 403 Forbidden"), "{error}");
 }
 
-/// Fakes the metadata services of a container and of an EC2 instance, and returns their URL. Each
-/// response has a new key ID. Credentials last an hour, but those from `/soon` last a minute.
+/// Mocks the container and EC2 instance metadata services and returns their URL. Each response has
+/// a new key ID. Credentials expire after an hour, or after a minute for `/soon`.
 fn serve_metadata() -> String {
     testing::serve(0, |request, _| {
-        let has = |name, value: &str| {
+        let has_header = |name, value: &str| {
             request
                 .headers
                 .get(name)
-                .is_some_and(|found| found == value)
+                .is_some_and(|actual| actual == value)
         };
         let credentials = |owner: &str, minutes| {
             Json(json!({
@@ -666,12 +660,12 @@ fn serve_metadata() -> String {
             })).into_response()
         };
         match request.uri.path() {
-            "/container" if has("authorization", "of-pod") => credentials("container", 60),
+            "/container" if has_header("authorization", "of-pod") => credentials("container", 60),
             "/soon" => credentials("container", 1),
-            // On an instance, a client gets a session token, asks with it for the name of its role
-            // (`node`), and then for the credentials of that role.
+            // On EC2, the client gets a session token, then uses it to fetch its role name (`node`)
+            // and the role's credentials.
             "/latest/api/token" if request.method == "PUT" => "session".into_response(),
-            _ if !has("x-aws-ec2-metadata-token", "session") => {
+            _ if !has_header("x-aws-ec2-metadata-token", "session") => {
                 StatusCode::UNAUTHORIZED.into_response()
             }
             "/latest/meta-data/iam/security-credentials/" => "node".into_response(),
@@ -682,33 +676,33 @@ fn serve_metadata() -> String {
 }
 
 #[tokio::test]
-async fn temporary_credentials_are_kept_until_shortly_before_they_expire() {
+async fn caches_temporary_credentials_until_near_expiry() {
     let url = serve_metadata();
-    check_temporary(source(
+    assert_temporary_credentials(source(
         environment(&[("AWS_EC2_METADATA_SERVICE_ENDPOINT", &url)]),
         None,
         None,
     ))
     .await;
-    let soon = source(
+    let expiring_soon = source(
         environment(&[("AWS_CONTAINER_CREDENTIALS_FULL_URI", &format!("{url}/soon"))]),
         None,
         None,
     );
     assert_ne!(
-        soon.get().await.unwrap().access_key_id,
-        soon.get().await.unwrap().access_key_id
+        expiring_soon.get().await.unwrap().access_key_id,
+        expiring_soon.get().await.unwrap().access_key_id
     );
 }
 
-/// The last source, the role of the instance, is always available. So each error in the snapshot
-/// shows that a configured source has failed without falling back to that role.
+/// The last source, the instance role, is always available, so each error in the snapshot proves
+/// that a failing source doesn't fall back to it.
 #[tokio::test]
-async fn first_configured_source_is_used_and_no_other() {
+async fn uses_only_first_configured_credential_source() {
     let (url, directory) = (serve_metadata(), tempfile::tempdir().unwrap());
     let directory = directory.path().to_str().unwrap();
 
-    // The ID of each key names the place that it comes from.
+    // Each key ID identifies its source.
     let key = |section, id| {
         format!("[{section}]\naws_access_key_id = {id}\naws_secret_access_key = SECRET\n")
     };
@@ -739,8 +733,8 @@ async fn first_configured_source_is_used_and_no_other() {
         fs::write(path, text).unwrap();
     }
 
-    // Each case sets environment variables (upper case) and options of the receiver (lower case).
-    // `DIR`, `URL` and `ROLE` stand for the directory, the metadata service and the ARN of a role.
+    // Each case sets environment variables (uppercase) and receiver options (lowercase). `DIR`,
+    // `URL` and `ROLE` stand for the directory, the metadata service URL and the role ARN.
     let mut results = String::new();
     for case in [
         "",
@@ -771,19 +765,19 @@ async fn first_configured_source_is_used_and_no_other() {
             .replace("DIR", directory)
             .replace("=URL", &format!("={url}"))
             .replace("=ROLE", &format!("={ROLE}"));
-        let given = environment(
+        let env = environment(
             &text
                 .split_whitespace()
-                .map(|it| it.split_once('=').unwrap())
+                .map(|pair| pair.split_once('=').unwrap())
                 .collect::<Vec<_>>(),
         );
         let source = source(
-            given.clone(),
-            given.variable("credentials_file").map(Path::new),
-            given.variable("role_arn"),
+            env.clone(),
+            env.variable("credentials_file").map(Path::new),
+            env.variable("role_arn"),
         );
 
-        // The metadata service appends `-` and a random text to each ID, which is cut off.
+        // Strip the random suffix that the metadata service adds.
         let result = match source.get().await {
             Ok(credential) => credential
                 .access_key_id
@@ -796,8 +790,8 @@ async fn first_configured_source_is_used_and_no_other() {
                 .replace(&url, "URL"),
         };
 
-        // The secret key must appear neither in errors nor in debug output. Names of variables may
-        // contain `_SECRET_`.
+        // The secret key must not leak into errors or debug output. Variable names may contain
+        // `_SECRET_`.
         assert!(
             !format!("{result} {source:?}")
                 .replace("_SECRET_", "")
@@ -807,7 +801,7 @@ async fn first_configured_source_is_used_and_no_other() {
         results += &format!("[{case}]\n  {result}\n");
     }
 
-    // Below each case is the ID of the key that was chosen, or the error.
+    // Each case is followed by the selected key ID or the error.
     expect![[r#"
         []
           instance
@@ -818,33 +812,33 @@ async fn first_configured_source_is_used_and_no_other() {
         [HOME=DIR/config]
           config
         [HOME=DIR/process]
-          failed to load AWS credentials: key or role of profile `default` in DIR/process/.aws/config: missing, incomplete or not supported
+          failed to load AWS credentials: access key or role from profile `default` in DIR/process/.aws/config: missing, incomplete or not supported
         [AWS_PROFILE=missing]
-          failed to load AWS credentials: key or role of profile `missing` in ~/.aws: missing, incomplete or not supported
+          failed to load AWS credentials: access key or role from profile `missing` in ~/.aws: missing, incomplete or not supported
         [AWS_SHARED_CREDENTIALS_FILE=DIR/missing]
           failed to load AWS credentials: failed to read DIR/missing: No such file or directory (os error 2)
         [AWS_ACCESS_KEY_ID=variable AWS_SECRET_ACCESS_KEY=SECRET HOME=DIR/shared]
           variable
         [AWS_SECRET_ACCESS_KEY=SECRET]
-          failed to load AWS credentials: key in AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY: missing, incomplete or not supported
+          failed to load AWS credentials: access key from AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY: missing, incomplete or not supported
         [AWS_WEB_IDENTITY_TOKEN_FILE=DIR/token]
-          failed to load AWS credentials: web identity in AWS_WEB_IDENTITY_TOKEN_FILE and AWS_ROLE_ARN: missing, incomplete or not supported
+          failed to load AWS credentials: web identity from AWS_WEB_IDENTITY_TOKEN_FILE and AWS_ROLE_ARN: missing, incomplete or not supported
         [AWS_WEB_IDENTITY_TOKEN_FILE=DIR/missing AWS_ROLE_ARN=ROLE]
-          failed to load AWS credentials: web identity in AWS_WEB_IDENTITY_TOKEN_FILE and AWS_ROLE_ARN: failed to read web identity token file: failed to read DIR/missing: No such file or directory (os error 2)
+          failed to load AWS credentials: web identity from AWS_WEB_IDENTITY_TOKEN_FILE and AWS_ROLE_ARN: failed to read web identity token file: failed to read DIR/missing: No such file or directory (os error 2)
         [AWS_WEB_IDENTITY_TOKEN_FILE=DIR/token AWS_ROLE_ARN=ROLE AWS_ENDPOINT_URL_STS=URL]
-          failed to load AWS credentials: web identity in AWS_WEB_IDENTITY_TOKEN_FILE and AWS_ROLE_ARN: URL returned 401 Unauthorized
+          failed to load AWS credentials: web identity from AWS_WEB_IDENTITY_TOKEN_FILE and AWS_ROLE_ARN: URL returned 401 Unauthorized
         [AWS_CONTAINER_CREDENTIALS_FULL_URI=URL/container AWS_CONTAINER_AUTHORIZATION_TOKEN=of-pod]
           container
         [AWS_CONTAINER_CREDENTIALS_FULL_URI=URL/container AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE=DIR/token]
           container
         [AWS_CONTAINER_CREDENTIALS_FULL_URI=URL/container]
-          failed to load AWS credentials: role of the container: URL returned 401 Unauthorized
+          failed to load AWS credentials: container role: URL returned 401 Unauthorized
         [credentials_file=DIR/keys AWS_ACCESS_KEY_ID=variable AWS_SECRET_ACCESS_KEY=SECRET]
           file
         [credentials_file=DIR/keys AWS_PROFILE=other]
           other
         [credentials_file=/dev/null HOME=DIR/config]
-          failed to load AWS credentials: key or role of profile `default` in /dev/null: missing, incomplete or not supported
+          failed to load AWS credentials: access key or role from profile `default` in /dev/null: missing, incomplete or not supported
         [credentials_file=DIR/indented]
           indented
         [credentials_file=DIR/missing]
@@ -852,11 +846,11 @@ async fn first_configured_source_is_used_and_no_other() {
         [credentials_file=DIR/broken]
           failed to load AWS credentials: DIR/broken: failed to parse AWS shared configuration
         [credentials_file=DIR/keys role_arn=ROLE AWS_ENDPOINT_URL_STS=http://127.0.0.1:1]
-          failed to assume arn:aws:iam::123456789012:role/alerts: failed to send request to http://127.0.0.1:1: Connection refused (os error 111)
+          failed to assume role arn:aws:iam::123456789012:role/alerts: failed to send request to http://127.0.0.1:1: Connection refused (os error 111)
     "#]].assert_eq(&results);
 }
 
-/// Runs a script with the packages of `dev/setup.sh`, and returns what it prints.
+/// Runs a Python script with the packages from `dev/setup.sh` and returns its stdout.
 fn python(script: &str, argument: &str) -> String {
     let output = testing::command("python3")
         .args(["-c", script, argument])
@@ -872,17 +866,16 @@ fn python(script: &str, argument: &str) -> String {
 
 /// Tests `security_lake` against an emulator (moto), and Apache Arrow as the reader.
 #[tokio::test]
-async fn each_day_is_a_parquet_file_with_server() {
+async fn writes_one_parquet_file_per_day_with_server() {
     let Some(aws) = Aws::start(free_port()).await else {
         return;
     };
     let s3 = aws.client("s3");
-    s3.send(Method::PUT, "/lake", &[], BUCKET.into())
+    s3.send(Method::PUT, "/lake", &[], CREATE_BUCKET_BODY.into())
         .await
         .unwrap();
 
-    // Returns an example alert whose time is shifted by `seconds`.
-    let at = |sequence, seconds: i64| {
+    let shifted_alert = |sequence, seconds: i64| {
         let alert = examples::archived(sequence);
         let time = tiercel_alert::Timestamp(
             alert
@@ -902,12 +895,17 @@ async fn each_day_is_a_parquet_file_with_server() {
     };
 
     // Alerts 1 and 2 are from the same day but out of order, and alert 3 is from the day before.
-    // Alert 4 is wrong by a year, so the time of its arrival is used instead.
-    let alerts = [at(1, 0), at(2, -5), at(3, -86_400), at(4, -365 * 86_400)];
+    // Alert 4 is off by a year, so its arrival time is used instead.
+    let alerts = [
+        shifted_alert(1, 0),
+        shifted_alert(2, -5),
+        shifted_alert(3, -86_400),
+        shifted_alert(4, -365 * 86_400),
+    ];
     let options =
         json!({"bucket": "lake", "prefix": "/ext/tiercel/", "account_id": "012345678901"});
 
-    // A second archive, as on a new leader, repeats the batch and must add no objects.
+    // A second archive, like one on a new leader, retries the batch and must not add objects.
     for _ in 0..2 {
         assert_eq!(
             aws.archive("security_lake", options.clone())
@@ -918,9 +916,8 @@ async fn each_day_is_a_parquet_file_with_server() {
         );
     }
 
-    // Each object of the bucket is downloaded and read by a Python script. The last character of
-    // `uid` is the number of the alert. `raw_data` is long, so the script prints only whether it
-    // has a plausible length.
+    // Download each object and read it with PyArrow. The last character of `uid` is the alert
+    // number. `raw_data` is long, so only check that its length is plausible.
     let get = async |path: &str| {
         s3.send(Method::GET, path, &[], Vec::new())
             .await
@@ -947,7 +944,7 @@ async fn each_day_is_a_parquet_file_with_server() {
         text += &format!("{key}\n{}", python(script, file.to_str().unwrap()));
     }
 
-    // Each object has three lines: its key, the number and time of each alert, and its first row.
+    // Three lines per object: its key, each alert's number and timestamp, and its first row.
     expect![[r#"
         ext/tiercel/region=eu-central-1/accountId=012345678901/eventDay=20261122/5Dw8mHX2wYZfADG6WaEB0l-3-1-3.parquet
         [('3', 1795343633419)]
@@ -959,7 +956,7 @@ async fn each_day_is_a_parquet_file_with_server() {
 }
 
 #[tokio::test]
-async fn text_for_sns_has_attributes_for_filter_policies_with_server() {
+async fn sns_text_format_supports_filter_policies_with_server() {
     let Some(aws) = Aws::start(free_port()).await else {
         return;
     };
@@ -967,7 +964,7 @@ async fn text_for_sns_has_attributes_for_filter_policies_with_server() {
     let arn = "arn:aws:sns:eu-central-1:123456789012:topic";
     query(&sns, "CreateTopic&Name=topic").await;
 
-    // Two queues subscribe to the topic, each with a filter for one priority and two fields.
+    // Subscribe two queues, each filtering on one priority and two fields.
     for priority in ["Warning", "Critical"] {
         sqs.call("AmazonSQS.CreateQueue", &json!({"QueueName": priority}))
             .await
@@ -984,9 +981,9 @@ async fn text_for_sns_has_attributes_for_filter_policies_with_server() {
         .await;
     }
 
-    // The example alert is a warning, and its `user.loginuid` is 1000. `proc.aname[2]` must be
-    // renamed to match the filter. SNS does not accept `a b`, `aws.region` and `empty` as
-    // attributes, so they must be left out. `control` is kept, with its control character replaced.
+    // The example alert is a warning with `user.loginuid` 1000. `proc.aname[2]` must be renamed to
+    // match the filter. `a b`, `aws.region` and `empty` aren't valid SNS attributes and must be
+    // omitted. `control` is kept, with its control character replaced.
     let mut alert = examples::archived(1);
     let fields = [
         ("proc.aname[2]", "sh"),
@@ -1008,7 +1005,6 @@ async fn text_for_sns_has_attributes_for_filter_policies_with_server() {
             .await
     };
 
-    // Only the queue for warnings gets the message.
     assert_eq!(read("Critical").await, [""; 0]);
     let message: Value = serde_json::from_str(&read("Warning").await[0]).unwrap();
     assert_eq!(message["Message"], *alert.alert.output);
@@ -1025,39 +1021,39 @@ async fn text_for_sns_has_attributes_for_filter_policies_with_server() {
 }
 
 #[tokio::test]
-async fn function_gets_one_alert_or_an_array() {
-    for (more, expected) in [
+async fn lambda_event_is_single_alert_or_array() {
+    for (extra_options, expected) in [
         (&[][..], &["[{\"uuid\""][..]),
         (&["batch_size: 1"], &["{\"uuid\":"; 2]),
     ] {
         let bodies = Arc::new(std::sync::Mutex::new(Vec::new()));
-        let keep = bodies.clone();
+        let server_bodies = bodies.clone();
         let url = testing::serve(0, move |_, body| {
-            keep.lock().unwrap().push(body[..8].to_owned());
+            server_bodies.lock().unwrap().push(body[..8].to_owned());
             StatusCode::OK.into_response()
         });
         let kind = crate::registry::kinds()
             .find(|kind| kind.name() == "lambda")
             .unwrap();
-        let (_secrets, receivers) = testing::from_example(kind, &url, more);
-        testing::store(&**receivers.archive("test").unwrap(), [1, 2])
+        let (_secrets, receivers) = testing::from_example(kind, &url, extra_options);
+        testing::store_examples(&**receivers.archive("test").unwrap(), [1, 2])
             .await
             .unwrap();
         assert_eq!(*bodies.lock().unwrap(), expected);
     }
 }
 
-/// Compares our token for MSK (Kafka of AWS) with a URL that botocore has presigned, because the
-/// official signers of AWS create the token in that way.
+/// Compares our MSK token with a URL presigned by botocore, which is how the official AWS signers
+/// create the token.
 #[cfg(feature = "kafka")]
 #[tokio::test]
-async fn token_for_msk_has_the_signature_of_botocore() {
+async fn msk_token_matches_botocore_signature() {
     if !testing::command("python3")
         .args(["-c", "import botocore"])
         .output()
-        .is_ok_and(|it| it.status.success())
+        .is_ok_and(|output| output.status.success())
     {
-        return tiercel_skip::skip("botocore is not installed; `make setup` installs it");
+        return tiercel_skip::skip("botocore is not installed; run `make setup`");
     }
     let file = tempfile::NamedTempFile::new().unwrap();
     fs::write(&file, "[default]\naws_access_key_id = id\naws_secret_access_key = key\naws_session_token = a/b+c=\n")
@@ -1071,8 +1067,8 @@ async fn token_for_msk_has_the_signature_of_botocore() {
         .await
         .unwrap();
 
-    // The script signs the same request at the same time. It prints the host, our parameters that
-    // differ from those of botocore, and the parameters that we lack. Only `User-Agent` may differ,
+    // The script signs the same request with the same timestamp. It prints the host, the parameters
+    // that differ from botocore's, and any missing parameters. Only `User-Agent` may differ,
     // because it is added after signing.
     let script = "
 import base64, sys

@@ -1,4 +1,4 @@
-//! Options of `elasticsearch`.
+//! Elasticsearch receiver configuration.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -11,22 +11,23 @@ use super::index::Index;
 use super::send::ElasticsearchArchive;
 use crate::options::{BuiltReceiver, Context, Mode, ReceiverConfig};
 
-/// Stores alerts in Elasticsearch 7.8 or OpenSearch 2.7, or later.
+/// Stores alerts in Elasticsearch 7.8+ or OpenSearch 2.7+.
 #[derive(Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct ElasticsearchConfig {
-    /// Index, with the date (UTC) of the alert. Default: `falco-%Y.%m.%d`.
+    /// Index name. `strftime` placeholders expand to the alert's date in UTC. Default:
+    /// `falco-%Y.%m.%d`.
     index: Option<String>,
-    /// Data stream instead of an index.
+    /// Data stream to write to instead of an index.
     data_stream: Option<String>,
     /// Ingest pipeline.
     pipeline: Option<String>,
-    /// File that contains the API key as Elasticsearch encodes it (`encoded`). It is read again for
-    /// each request.
+    /// File that contains the API key (the `encoded` value from Elasticsearch). Reread for each
+    /// request.
     api_key_file: Option<PathBuf>,
-    /// Whether to create an index template if the server has neither a template nor an index for
-    /// these alerts. Without it, fields such as `container.image` and `container.image.tag` exclude
-    /// each other. Requires the privileges `manage_index_templates` and `view_index_metadata`.
+    /// Whether to create an index template if the server has no template or index for these alerts.
+    /// Without a template, fields such as `container.image` and `container.image.tag` cause mapping
+    /// conflicts. Requires the `manage_index_templates` and `view_index_metadata` privileges.
     /// Default: true.
     create_index_template: Option<bool>,
 }
@@ -44,7 +45,7 @@ impl ReceiverConfig for ElasticsearchConfig {
             (None, Some(name)) => Index::data_stream(&name),
             (Some(_), Some(_)) => Err(OptionError {
                 key: "data_stream",
-                reason: "`index` is set too".to_owned(),
+                reason: "cannot be used with `index`".to_owned(),
             }),
         }?;
 
@@ -52,17 +53,17 @@ impl ReceiverConfig for ElasticsearchConfig {
             if http.basic_auth.is_some() || http.bearer_token_file.is_some() {
                 return Err(OptionError::new(
                     "api_key_file",
-                    "`basic_auth` or `bearer_token_file` is set too",
+                    "cannot be used with `basic_auth` or `bearer_token_file`",
                 ));
             }
 
-            // This only checks the file. The key is read again for each request.
+            // Fail early if the file is unreadable. It is reread for each request.
             read_secret(path).map_err(|error| OptionError::new("api_key_file", error))?;
         }
 
-        let own_headers = ["content-type"];
-        let client = http.client(&own_headers)?;
-        let mut bulk_url = client.url_below("_bulk");
+        let reserved_headers = ["content-type"];
+        let client = http.client(&reserved_headers)?;
+        let mut bulk_url = client.endpoint_url("_bulk");
         if let Some(pipeline) = &self.pipeline {
             bulk_url.query_pairs_mut().append_pair("pipeline", pipeline);
         }

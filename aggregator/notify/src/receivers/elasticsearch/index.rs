@@ -1,21 +1,20 @@
-//! Where alerts are stored, and the template for it.
+//! Index names and the index template.
 
 use jiff::Timestamp;
 use jiff::fmt::strtime;
 use serde_json::{Value, json};
 use tiercel_http_client::OptionError;
 
-/// Characters that names of indices must not contain.
-const FORBIDDEN: &str = "\\/*?\"<>| ,#:";
+const FORBIDDEN_NAME_CHARS: &str = "\\/*?\"<>| ,#:";
 
-/// Longer values are stored, but cannot be searched. Lucene accepts 32,766 bytes for a term, and
-/// Elasticsearch counts UTF-16 units, each of which takes up to three bytes.
+/// Longer values are stored but not searchable. Lucene limits terms to 32,766 bytes, and
+/// Elasticsearch counts UTF-16 code units, each of which takes up to three bytes.
 const INDEXED_CHARS_MAX: u32 = 8191;
 
 /// An index or data stream.
 #[derive(Debug)]
 pub(super) struct Index {
-    /// The name, as a format for `strftime`.
+    /// The name, as a `strftime` format string.
     name: String,
     is_data_stream: bool,
 }
@@ -23,10 +22,10 @@ pub(super) struct Index {
 impl Index {
     pub(super) fn dated(name: &str) -> Result<Self, OptionError> {
         let example = strtime::format(name, Timestamp::UNIX_EPOCH);
-        let checked = example
+        let result = example
             .map_err(|error| error.to_string())
-            .and_then(|example| check(&example));
-        checked.map_err(|reason| OptionError {
+            .and_then(|example| validate_name(&example));
+        result.map_err(|reason| OptionError {
             key: "index",
             reason,
         })?;
@@ -37,7 +36,7 @@ impl Index {
     }
 
     pub(super) fn data_stream(name: &str) -> Result<Self, OptionError> {
-        check(name).map_err(|reason| OptionError {
+        validate_name(name).map_err(|reason| OptionError {
             key: "data_stream",
             reason,
         })?;
@@ -47,10 +46,9 @@ impl Index {
         })
     }
 
-    /// Returns the name of the index for an alert.
+    /// Returns the index name for an alert with this timestamp.
     pub(super) fn name(&self, time: Timestamp) -> String {
-        strtime::format(&self.name, time)
-            .expect("the format was checked when the receiver was built")
+        strtime::format(&self.name, time).expect("format was validated when the receiver was built")
     }
 
     pub(super) fn template_name(&self) -> String {
@@ -65,7 +63,7 @@ impl Index {
         self.name.split('%').next().unwrap_or_default()
     }
 
-    /// Returns a pattern that matches the index of every date.
+    /// Returns a wildcard pattern that matches the indices for all dates.
     pub(super) fn pattern(&self) -> String {
         if self.name.contains('%') {
             format!("{}*", self.prefix())
@@ -74,21 +72,21 @@ impl Index {
         }
     }
 
-    /// Whether `index` is one of the indices that we write to. `falco-audit-2026.01.31` is not,
-    /// although it matches the pattern `falco-*`.
-    pub(super) fn has(&self, index: &str) -> bool {
+    /// Whether this receiver writes to `index`. For example, `falco-audit-2026.01.31` matches
+    /// `falco-*` but isn't ours.
+    pub(super) fn owns(&self, index: &str) -> bool {
         let date = index.strip_prefix(self.prefix());
         !self.name.contains('%')
             || date.is_some_and(|date| date.starts_with(|next: char| next.is_ascii_digit()))
     }
 
-    /// Whether our template could take indices away from an existing template with this pattern.
-    /// Two templates of Tiercel can coexist, because the one with the longer prefix wins.
-    pub(super) fn competes_with(&self, template: &str, pattern: &str) -> bool {
-        let start = pattern.split('*').next().unwrap_or_default();
-        let is_wider =
-            self.prefix().starts_with(start) && (pattern.contains('*') || pattern == self.name);
-        let is_narrower = self.name.contains('%') && start.starts_with(self.prefix());
+    /// Whether our template could shadow an existing template with this pattern. Two Tiercel
+    /// templates can coexist because the longer prefix wins.
+    pub(super) fn conflicts_with(&self, template: &str, pattern: &str) -> bool {
+        let pattern_prefix = pattern.split('*').next().unwrap_or_default();
+        let is_wider = self.prefix().starts_with(pattern_prefix)
+            && (pattern.contains('*') || pattern == self.name);
+        let is_narrower = self.name.contains('%') && pattern_prefix.starts_with(self.prefix());
         is_wider || (is_narrower && !template.starts_with("tiercel-"))
     }
 
@@ -98,8 +96,7 @@ impl Index {
     pub(super) fn template(&self, object_type: &str) -> Value {
         let mut output_fields = json!({"type": object_type});
 
-        // `flattened` is the type of Elasticsearch. `ignore_above` keeps longer values out of the
-        // index.
+        // Elasticsearch's `flattened` type uses `ignore_above` to skip indexing long values.
         if object_type == "flattened" {
             output_fields["ignore_above"] = json!(INDEXED_CHARS_MAX);
         }
@@ -107,8 +104,8 @@ impl Index {
 
         let mut template = json!({
             "index_patterns": [self.pattern()],
-            // A longer prefix wins among our own templates. The number stays low, so that an
-            // operator can override the template.
+            // Among our own templates, the longer prefix wins. Keep the priority low so that
+            // operators can override the template.
             "priority": self.prefix().len(),
             "template": {"mappings": {
                 "date_detection": false,
@@ -129,14 +126,14 @@ impl Index {
     }
 }
 
-fn check(name: &str) -> Result<(), String> {
+fn validate_name(name: &str) -> Result<(), String> {
     let is_valid = !name.is_empty()
         && name.len() <= 255
         && !name.starts_with(['-', '_', '+', '.'])
         && !name
             .chars()
-            .any(|letter| letter.is_uppercase() || FORBIDDEN.contains(letter));
-    is_valid.then_some(()).ok_or_else(|| {
-        format!("`{name}` is not a valid name of an index: use lower case letters, `-` and `.`")
-    })
+            .any(|c| c.is_uppercase() || FORBIDDEN_NAME_CHARS.contains(c));
+    is_valid
+        .then_some(())
+        .ok_or_else(|| format!("invalid index name `{name}`: use lowercase letters, `-` and `.`"))
 }

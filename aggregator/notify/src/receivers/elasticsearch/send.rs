@@ -1,4 +1,4 @@
-//! Sends batches with the bulk API, and repeats the alerts for which the service was too busy.
+//! Sends batches through the bulk API and retries throttled alerts.
 
 use std::fmt;
 use std::path::PathBuf;
@@ -22,19 +22,20 @@ use tokio::sync::OnceCell;
 use super::index::Index;
 use crate::{Archive, DeliveryError, Receiver, RejectedAlert};
 
-/// The most bulk requests for one batch. If the service is still busy after them, the whole batch
-/// is sent again after a longer pause.
+/// Maximum number of bulk requests per batch. If the service is still busy after that, the whole
+/// batch is retried after a longer delay.
 const REQUESTS_MAX: u32 = 4;
 
-/// Pause before the second request; it doubles with each further one.
-const BUSY_PAUSE: Duration = Duration::from_millis(500);
+/// Doubles with each retry.
+const INITIAL_BACKOFF: Duration = Duration::from_millis(500);
 
-/// Types for `output_fields` in Elasticsearch and OpenSearch. Each rejects a template with the type
-/// of the other.
+/// The `output_fields` mapping types for Elasticsearch and OpenSearch. Each server rejects the
+/// other's type.
 const OBJECT_TYPES: [&str; 2] = ["flattened", "flat_object"];
 
-/// OpenSearch rejects the whole alert if name and value of an output field exceed the 32,766 bytes
-/// of a term of Lucene. An attacker could keep alerts out of the archive with a long command line.
+/// OpenSearch rejects the whole alert if an output field's name and value exceed Lucene's
+/// 32,766-byte term limit. An attacker could use a long command line to keep alerts out of the
+/// archive.
 const FIELD_BYTES_MAX: usize = 30_000;
 
 /// Stores alerts with the bulk API.
@@ -44,7 +45,7 @@ pub(super) struct ElasticsearchArchive {
     bulk_url: Url,
     api_key_file: Option<PathBuf>,
     index: Index,
-    /// This cell is set once the index template exists, or from the start if none is wanted.
+    /// Set once the index template exists, or up front if template creation is disabled.
     template: OnceCell<()>,
 }
 
@@ -79,9 +80,9 @@ impl ElasticsearchArchive {
         self.client.send(request).await
     }
 
-    /// Sends a GET request whose response is a JSON object.
+    /// Sends a GET request and parses the response as a JSON object.
     async fn get_json(&self, path: &str, query: &str) -> Result<Map<String, Value>, RequestError> {
-        let mut url = self.client.url_below(path);
+        let mut url = self.client.endpoint_url(path);
         url.set_query(Some(query));
         let text = read_text(self.send(self.client.get(url)).await?).await?;
 
@@ -92,44 +93,42 @@ impl ElasticsearchArchive {
         Ok(object)
     }
 
-    /// Whether our template could take indices away from an existing template.
-    fn competes_with(&self, name: &str, template: &Value) -> bool {
+    fn conflicts_with_template(&self, name: &str, template: &Value) -> bool {
         let patterns = template["index_patterns"].as_array().into_iter().flatten();
         patterns
             .filter_map(Value::as_str)
-            .any(|pattern| self.index.competes_with(name, pattern))
+            .any(|pattern| self.index.conflicts_with(name, pattern))
     }
 
-    /// Returns the name of a template or an index that exists for these alerts.
+    /// Returns the name of an existing template or index for these alerts.
     async fn find_existing(&self) -> Result<Option<String>, RequestError> {
         let filter =
             "filter_path=index_templates.name,index_templates.index_template.index_patterns";
         let composable = self.get_json("_index_template", filter).await?;
-        // Legacy templates count too: our composable template would disable them for its indices.
+        // Check legacy templates too, because our composable template would shadow them.
         let legacy = self
             .get_json("_template", "filter_path=*.index_patterns")
             .await?;
 
-        // `competes_with` says whether our template could take indices away from another one.
-        // Composable templates come as a list in `index_templates`, and legacy templates by name.
+        // Composable templates are returned as a list in `index_templates`. Legacy templates are
+        // keyed by name.
         for entry in composable.values().filter_map(Value::as_array).flatten() {
             let name = entry["name"].as_str().unwrap_or_default();
-            if self.competes_with(name, &entry["index_template"]) {
+            if self.conflicts_with_template(name, &entry["index_template"]) {
                 return Ok(Some(name.to_owned()));
             }
         }
         for (name, template) in &legacy {
-            if self.competes_with(name, template) {
+            if self.conflicts_with_template(name, template) {
                 return Ok(Some(name.clone()));
             }
         }
 
-        // The pattern can also match indices of others, such as `falco-audit-*` for `falco-*`.
-        // `has` accepts only the indices that this archive writes to.
+        // The pattern can also match unrelated indices, such as `falco-audit-*` for `falco-*`.
         let path = format!("{}/_settings", self.index.pattern());
         let filter = "ignore_unavailable=true&filter_path=*.settings.index.uuid";
         let indices = self.get_json(&path, filter).await?;
-        Ok(indices.keys().find(|name| self.index.has(name)).cloned())
+        Ok(indices.keys().find(|name| self.index.owns(name)).cloned())
     }
 
     /// Creates the index template, unless the server already has a template or an index for these
@@ -140,30 +139,30 @@ impl ElasticsearchArchive {
             tracing::info!(
                 server = self.target(),
                 existing,
-                "a template or an index exists: creating no index template"
+                "skipping index template creation because a template or index already exists"
             );
             return Ok(());
         }
 
         let url = self
             .client
-            .url_below(&format!("_index_template/{}", self.index.template_name()));
+            .endpoint_url(&format!("_index_template/{}", self.index.template_name()));
         let create = |object_type| {
             let template = self.index.template(object_type);
             self.send(self.client.post_to(url.clone()).json(&template))
         };
 
-        // OpenSearch rejects the template for Elasticsearch, and then gets its own.
+        // Fall back to the OpenSearch template if the server rejects the Elasticsearch one.
         let [elasticsearch, opensearch] = OBJECT_TYPES;
         match create(elasticsearch).await {
             Err(error) if error.status == Some(StatusCode::BAD_REQUEST) => {
                 create(opensearch).await.map(drop)
             }
-            created => created.map(drop),
+            result => result.map(drop),
         }
     }
 
-    /// Sends alerts and returns the result of each.
+    /// Sends one bulk request and returns a result per alert.
     async fn send_bulk(&self, alerts: &[&ArchiveAlert]) -> Result<Vec<ItemResult>, DeliveryError> {
         let body: String = alerts.iter().map(|alert| self.lines(alert)).collect();
         let request = self
@@ -188,48 +187,48 @@ impl ElasticsearchArchive {
         Err(DeliveryError::retryable(true, error))
     }
 
-    /// Renders the action and the document of an alert.
+    /// Renders an alert's action and document lines.
     fn lines(&self, alert: &ArchiveAlert) -> String {
         let time = Timestamp::from_nanosecond(alert.alert.time.0.into()).unwrap_or_default();
         let action =
             json!({"create": {"_index": self.index.name(time), "_id": alert.alert_id.to_string()}});
-        // Kibana and data streams expect the time in the key `@timestamp`.
+        // Kibana and data streams expect a `@timestamp` field.
         let document = alert
             .to_json()
             .replacen('{', &format!("{{\"@timestamp\":\"{time}\","), 1);
         format!("{action}\n{document}\n")
     }
 
-    /// Stores alerts. A rejected alert with long fields is sent again with shortened fields.
+    /// Stores alerts. Rejected alerts with long fields are retried with those fields truncated.
     async fn store(&self, alerts: &[ArchiveAlert]) -> Result<Vec<RejectedAlert>, DeliveryError> {
         let mut rejected = self.store_unchanged(alerts).await?;
 
-        let mut shortened = Vec::new();
+        let mut truncated = Vec::new();
         for alert in alerts.iter().filter(|archived| {
             archived
                 .alert
                 .fields
                 .iter()
-                .any(|(_, value)| is_long(value))
+                .any(|(_, value)| is_oversized(value))
         }) {
             let alert_id = alert.alert_id.to_string();
             let rejections = rejected.extract_if(.., |rejection| rejection.alert_id == alert_id);
-            shortened.extend(rejections.map(|_| with_short_fields(alert)));
+            truncated.extend(rejections.map(|_| with_truncated_fields(alert)));
         }
 
-        if !shortened.is_empty() {
-            rejected.extend(self.store_unchanged(&shortened).await?);
+        if !truncated.is_empty() {
+            rejected.extend(self.store_unchanged(&truncated).await?);
         }
         Ok(rejected)
     }
 
-    /// Stores alerts without shortening their fields. Alerts that fail temporarily are sent again
-    /// after a pause. Returns the alerts that were rejected for good.
+    /// Stores alerts without truncating their fields, retrying transient failures with backoff.
+    /// Returns the permanently rejected alerts.
     async fn store_unchanged(
         &self,
         alerts: &[ArchiveAlert],
     ) -> Result<Vec<RejectedAlert>, DeliveryError> {
-        // Both errors below concern only alerts that are certainly not stored.
+        // Both errors below apply only to alerts that definitely weren't stored.
         let may_have_arrived = false;
 
         // The index template is created once, before the first alerts are sent.
@@ -246,12 +245,12 @@ impl ElasticsearchArchive {
 
         let mut rejected = Vec::new();
         let mut pending: Vec<&ArchiveAlert> = alerts.iter().collect();
-        let mut pause = BUSY_PAUSE;
-        for request in 1.. {
+        let mut backoff = INITIAL_BACKOFF;
+        for attempt in 1.. {
             let results = self.send_bulk(&pending).await?;
 
-            let mut failure = None;
-            let mut retried = Vec::new();
+            let mut retry_reason = None;
+            let mut to_retry = Vec::new();
             for (alert, result) in pending.into_iter().zip(results) {
                 if result.is_stored() {
                     continue;
@@ -262,8 +261,8 @@ impl ElasticsearchArchive {
                     .map(ItemError::to_string)
                     .unwrap_or_default();
                 if result.is_retryable() {
-                    retried.push(alert);
-                    failure = Some(reason);
+                    to_retry.push(alert);
+                    retry_reason = Some(reason);
                 } else {
                     rejected.push(RejectedAlert {
                         alert_id: alert.alert_id.to_string(),
@@ -272,19 +271,19 @@ impl ElasticsearchArchive {
                 }
             }
 
-            let Some(reason) = failure else { break };
-            if request == REQUESTS_MAX {
+            let Some(reason) = retry_reason else { break };
+            if attempt == REQUESTS_MAX {
                 let error = anyhow!(
                     "{} of {} alerts were not stored: {reason}",
-                    retried.len(),
+                    to_retry.len(),
                     alerts.len()
                 );
                 return Err(DeliveryError::retryable(may_have_arrived, error));
             }
 
-            pending = retried;
-            tokio::time::sleep(pause).await;
-            pause *= 2;
+            pending = to_retry;
+            tokio::time::sleep(backoff).await;
+            backoff *= 2;
         }
         Ok(rejected)
     }
@@ -296,7 +295,7 @@ impl Receiver for ElasticsearchArchive {
     }
 
     fn timeout(&self) -> Duration {
-        // The factor 2 leaves time for the pauses and for creating the index template.
+        // Doubled to allow for backoff and index template creation.
         self.client.timeout() * REQUESTS_MAX * 2
     }
 }
@@ -320,7 +319,7 @@ struct BulkItem {
     create: ItemResult,
 }
 
-/// What happened to one alert.
+/// The bulk API's result for one alert.
 #[derive(Debug, Deserialize)]
 struct ItemResult {
     status: u16,
@@ -338,12 +337,12 @@ struct ItemError {
 
 impl ItemResult {
     fn is_stored(&self) -> bool {
-        // 409: an alert with this ID exists, because the batch was sent before.
+        // 409 means that an earlier attempt already stored this alert ID.
         matches!(self.status, 200..=299 | 409)
     }
 
-    /// Whether the alert can be stored when the service is less busy, or after an operator has
-    /// corrected privileges, a missing index or pipeline, or a full disk.
+    /// Whether a retry could succeed once the service is less busy, or once an operator fixes
+    /// privileges, a missing index or pipeline, or a full disk.
     fn is_retryable(&self) -> bool {
         let reason = self
             .error
@@ -369,14 +368,14 @@ impl fmt::Display for ItemError {
     }
 }
 
-fn is_long(value: &FieldValue) -> bool {
+fn is_oversized(value: &FieldValue) -> bool {
     matches!(value, FieldValue::Text(text) if text.len() > FIELD_BYTES_MAX)
-        || matches!(value, FieldValue::List(items) if items.iter().any(is_long))
+        || matches!(value, FieldValue::List(items) if items.iter().any(is_oversized))
 }
 
-fn shorten(value: &mut FieldValue) {
+fn truncate(value: &mut FieldValue) {
     if let FieldValue::List(items) = value {
-        items.iter_mut().for_each(shorten);
+        items.iter_mut().for_each(truncate);
     } else if let FieldValue::Text(text) = value
         && text.len() > FIELD_BYTES_MAX
     {
@@ -384,11 +383,11 @@ fn shorten(value: &mut FieldValue) {
     }
 }
 
-fn with_short_fields(archived: &ArchiveAlert) -> ArchiveAlert {
+fn with_truncated_fields(archived: &ArchiveAlert) -> ArchiveAlert {
     let mut archived = archived.clone();
     Arc::make_mut(&mut archived.alert)
         .fields
         .iter_mut()
-        .for_each(|(_, value)| shorten(value));
+        .for_each(|(_, value)| truncate(value));
     archived
 }

@@ -1,4 +1,4 @@
-//! Tests against a real OpenSearch, and against a fake Elasticsearch that can inject errors.
+//! Tests against a real OpenSearch server and a mock Elasticsearch server that can inject errors.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Mutex};
@@ -14,23 +14,22 @@ use tiercel_state::ArchiveAlert;
 use crate::testing::{Server, archive, free_port};
 use crate::{DeliveryError, examples, testing};
 
-/// What the server has, and how it responds.
 #[derive(Debug, Default)]
-struct Content {
+struct MockState {
     authorization: Option<String>,
     templates: BTreeMap<String, Value>,
     /// The stored documents, by index and ID.
     documents: BTreeMap<(String, String), Value>,
-    /// For each alert ID, the errors (status, type and reason) with which its next attempts fail.
+    /// Errors (status, type and reason) to inject into upcoming attempts, by alert ID.
     errors: BTreeMap<String, VecDeque<(u16, &'static str, &'static str)>>,
     /// Number of alerts in each request.
     requests: Vec<usize>,
 }
 
-type Shared = Arc<Mutex<Content>>;
+type SharedState = Arc<Mutex<MockState>>;
 
-impl Content {
-    /// Responds to a request as Elasticsearch does, with a status and a body.
+impl MockState {
+    /// Returns the status and body that Elasticsearch would respond with.
     fn respond(&mut self, request: &Parts, body: &str) -> (u16, Value) {
         let header = |name: &str| {
             request
@@ -44,8 +43,7 @@ impl Content {
         let content_type = header("content-type").unwrap_or_default();
         let path: Vec<&str> = request.uri.path()[1..].split('/').collect();
         match (request.method.as_str(), &*path) {
-            // This fake reports no existing templates or indices. The test with OpenSearch covers
-            // them.
+            // Report no existing templates or indices. The OpenSearch test covers those cases.
             ("GET", ["_index_template" | "_template"] | [_, "_settings"]) => (200, json!({})),
             ("POST", ["_index_template", name]) if content_type == "application/json" => {
                 let template: Value = serde_json::from_str(body).unwrap();
@@ -65,8 +63,8 @@ impl Content {
         }
     }
 
-    /// Handles a bulk request, which has two lines for each alert: an action and a document. An
-    /// alert gets its next prepared error, or a conflict if it exists, or else is stored.
+    /// Handles a bulk request, which has an action line and a document line per alert. Each alert
+    /// is stored unless it has an injected error or already exists.
     fn bulk(&mut self, body: &str) -> (u16, Value) {
         if !body.ends_with('\n') {
             return error(
@@ -81,7 +79,7 @@ impl Content {
             .collect();
         self.requests.push(lines.len() / 2);
         let items = lines.chunks(2).map(|lines| {
-            let [action, document] = lines else { panic!("an action without a document") };
+            let [action, document] = lines else { panic!("action has no document") };
             let [index, id] = ["_index", "_id"].map(|key| action["create"][key].as_str().unwrap().to_owned());
             let failure = self.errors.get_mut(&id).and_then(VecDeque::pop_front);
             let result = match failure {
@@ -113,18 +111,18 @@ fn error(status: u16, kind: &str, reason: &str) -> (u16, Value) {
     )
 }
 
-fn serve(port: u16, content: &Shared) -> String {
-    let content = content.clone();
+fn serve(port: u16, state: &SharedState) -> String {
+    let state = state.clone();
     testing::serve(port, move |request, body| {
-        let (status, body) = content.lock().unwrap().respond(request, body);
+        let (status, body) = state.lock().unwrap().respond(request, body);
         (StatusCode::from_u16(status).unwrap(), Json(body)).into_response()
     })
 }
 
-/// Starts a server and returns the options to reach it.
-fn start(content: Content) -> (String, Shared) {
-    let content = Arc::new(Mutex::new(content));
-    (format!("url: {}", serve(0, &content)), content)
+/// Starts a mock server. Returns the receiver options for it and its shared state.
+fn start_mock(state: MockState) -> (String, SharedState) {
+    let state = Arc::new(Mutex::new(state));
+    (format!("url: {}", serve(0, &state)), state)
 }
 
 fn id(sequence: u64) -> String {
@@ -132,12 +130,10 @@ fn id(sequence: u64) -> String {
 }
 
 #[tokio::test]
-async fn repeated_batch_is_stored_once_by_the_date_of_its_alerts() {
-    // `start` runs a fake Elasticsearch, and `content` is what that server has stored.
-    let (url, content) = start(Content::default());
+async fn stores_retried_batch_once_in_daily_indices() {
+    let (url, state) = start_mock(MockState::default());
 
-    // Alert 1 is from 23 November 2026. Alert 2 gets a time on 1 January 1970, in nanoseconds. The
-    // batch is sent twice, and no alert is rejected.
+    // Alert 1 is from 2026-11-23. Move alert 2 to 1970-01-01, then send the batch twice.
     let mut alerts = [examples::archived(1), examples::archived(2)];
     alerts[1].alert = Arc::new(Alert {
         time: Timestamp(1_000_000_000),
@@ -148,9 +144,9 @@ async fn repeated_batch_is_stored_once_by_the_date_of_its_alerts() {
         assert_eq!(archive.store(&alerts).await.unwrap(), []);
     }
 
-    // Each alert is stored once, in the index of its own day.
-    let content = content.lock().unwrap();
-    let stored: Vec<_> = content
+    // Each alert is stored once, in the index for its date.
+    let state = state.lock().unwrap();
+    let stored: Vec<_> = state
         .documents
         .iter()
         .map(|((index, id), alert)| (&**index, id.clone(), alert))
@@ -165,9 +161,9 @@ async fn repeated_batch_is_stored_once_by_the_date_of_its_alerts() {
     assert_eq!(alert["@timestamp"], alert["time"]);
     assert_eq!(alert["output_fields"]["fd.name"], "/etc/shadow");
 
-    // One template covers the indices of all days.
-    let [(name, template)] = &content.templates.iter().collect::<Vec<_>>()[..] else {
-        panic!("one template")
+    // One template covers all daily indices.
+    let [(name, template)] = &state.templates.iter().collect::<Vec<_>>()[..] else {
+        panic!("expected exactly one template")
     };
     assert_eq!(
         (&***name, &template["index_patterns"]),
@@ -176,9 +172,8 @@ async fn repeated_batch_is_stored_once_by_the_date_of_its_alerts() {
 }
 
 #[tokio::test]
-async fn only_alerts_that_can_still_be_stored_are_sent_again() {
-    // The fake server gets, for each alert, the errors (status, type and reason) of its next
-    // attempts. Alert 1 fails temporarily twice, and alert 4 once. Alert 2 is invalid, and alert 3
+async fn retries_only_transient_failures() {
+    // Alert 1 hits two transient errors and alert 4 hits one. Alert 2 is invalid, and alert 3
     // succeeds.
     let busy = (429, "es_rejected_execution_exception", "queue is full");
     let errors = [
@@ -205,12 +200,12 @@ async fn only_alerts_that_can_still_be_stored_are_sent_again() {
         ),
         (id(4), [busy].into()),
     ];
-    let (url, content) = start(Content {
+    let (url, state) = start_mock(MockState {
         errors: errors.into(),
-        ..Content::default()
+        ..MockState::default()
     });
 
-    // Only alert 2 is rejected. The fake adds the cause `cause: details` to each error.
+    // Only alert 2 is rejected. The mock appends `cause: details` to every error.
     let alerts = [1, 2, 3, 4].map(examples::archived);
     let rejected = archive("elasticsearch", &url).store(&alerts).await.unwrap();
     let [rejected] = &rejected[..] else {
@@ -219,25 +214,24 @@ async fn only_alerts_that_can_still_be_stored_are_sent_again() {
     let reason = "document_parsing_exception: failed to parse field [time]: cause: details";
     assert_eq!((&rejected.alert_id, &*rejected.reason), (&id(2), reason));
 
-    // Three alerts are stored. The requests had all four alerts, then 1 and 4, and then only 1.
-    let content = content.lock().unwrap();
+    // Three alerts are stored. The requests carried all four alerts, then 1 and 4, then only 1.
+    let state = state.lock().unwrap();
     assert_eq!(
-        (content.documents.len(), &*content.requests),
+        (state.documents.len(), &*state.requests),
         (3, &[4, 2, 1][..])
     );
 }
 
-/// A fake server fails one alert with each of the errors below. The alert itself is not at fault,
-/// so the archive must ask for a retry instead of rejecting it.
+/// None of these errors is caused by the alert itself, so the archive must not reject it.
 #[tokio::test]
-async fn errors_that_an_operator_can_correct_reject_no_alert() {
+async fn operator_fixable_errors_are_retryable() {
     let check = async |(status, kind, reason): (u16, &'static str, &'static str)| {
-        // One `store` tries four requests. The error lasts for exactly these four, so the first
-        // `store` fails and the second one succeeds.
+        // `store` makes up to four requests. Fail exactly four, so the first call fails and the
+        // second succeeds.
         let errors = [(id(1), [(status, kind, reason); 4].into())].into();
-        let (url, content) = start(Content {
+        let (url, state) = start_mock(MockState {
             errors,
-            ..Content::default()
+            ..MockState::default()
         });
         let archive = archive(
             "elasticsearch",
@@ -250,9 +244,9 @@ async fn errors_that_an_operator_can_correct_reject_no_alert() {
         );
         assert_eq!(archive.store(&[examples::archived(1)]).await.unwrap(), []);
 
-        // The option `data_stream` has also marked the index template as one for a data stream.
+        // The `data_stream` option also makes the template a data stream template.
         assert_eq!(
-            content.lock().unwrap().templates["tiercel-falco"]["data_stream"],
+            state.lock().unwrap().templates["tiercel-falco"]["data_stream"],
             json!({})
         );
     };
@@ -278,7 +272,7 @@ async fn errors_that_an_operator_can_correct_reject_no_alert() {
 }
 
 #[tokio::test]
-async fn alerts_wait_for_the_server_and_for_valid_credentials() {
+async fn outages_and_bad_credentials_are_retryable() {
     let directory = tempfile::tempdir().unwrap();
     let key_file = directory.path().join("key");
     std::fs::write(&key_file, "old\n").unwrap();
@@ -289,7 +283,7 @@ async fn alerts_wait_for_the_server_and_for_valid_credentials() {
     );
     let archive = archive("elasticsearch", &options);
     let alerts: [ArchiveAlert; 1] = [examples::archived(1)];
-    let check = |error: DeliveryError, expected: &str| {
+    let assert_retryable = |error: DeliveryError, expected: &str| {
         assert!(
             matches!(error, DeliveryError::Retryable { .. })
                 && error.to_string().contains(expected),
@@ -297,26 +291,26 @@ async fn alerts_wait_for_the_server_and_for_valid_credentials() {
         );
     };
 
-    // No server listens yet.
-    check(
+    // Nothing is listening yet.
+    assert_retryable(
         archive.store(&alerts).await.unwrap_err(),
         "Connection refused",
     );
 
-    // The server starts, but accepts only the key `new`, which the file gets afterwards.
-    let content = Content {
+    // The server is up but requires the key `new`, which isn't in the file yet.
+    let state = MockState {
         authorization: Some("ApiKey new".to_owned()),
-        ..Content::default()
+        ..MockState::default()
     };
-    let content = Arc::new(Mutex::new(content));
-    serve(port, &content);
-    check(
+    let state = Arc::new(Mutex::new(state));
+    serve(port, &state);
+    assert_retryable(
         archive.store(&alerts).await.unwrap_err(),
         "unable to authenticate",
     );
     std::fs::write(&key_file, "new\n").unwrap();
     assert_eq!(archive.store(&alerts).await.unwrap(), []);
-    assert_eq!(content.lock().unwrap().documents.len(), 1);
+    assert_eq!(state.lock().unwrap().documents.len(), 1);
 }
 
 /// Tests `elasticsearch` against a real server (OpenSearch).
@@ -329,8 +323,8 @@ async fn opensearch_stores_each_alert_once_with_server() {
     };
     let url = format!("http://127.0.0.1:{port}");
 
-    // The fields of these alerts are hard to index: one name is a prefix of the other, and its
-    // values have different types. One value is too long for a term of Lucene.
+    // These fields are hard to index. `container.image` is a prefix of the other field's name, its
+    // values have mixed types, and one of them exceeds Lucene's term limit.
     let values = [
         FieldValue::Unsigned(1),
         FieldValue::Missing,
@@ -355,7 +349,8 @@ async fn opensearch_stores_each_alert_once_with_server() {
         .await
         .unwrap();
 
-    // In an index and in a data stream, a repeated batch gives three documents that can be found.
+    // Sending the batch twice yields three searchable documents, in both an index and a data
+    // stream.
     for (option, name) in [("index", "security"), ("data_stream", "alerts")] {
         let archive = archive(
             "elasticsearch",
@@ -367,24 +362,24 @@ async fn opensearch_stores_each_alert_once_with_server() {
         testing::get(format!("{url}/{name}/_refresh"))
             .await
             .unwrap();
-        let found = testing::get(format!(
+        let response = testing::get(format!(
             "{url}/{name}/_count?q=output_fields.container.image.tag:v1"
         ))
         .await
         .unwrap();
-        assert!(found.starts_with(r#"{"count":3,"#), "{name}: {found}");
+        assert!(response.starts_with(r#"{"count":3,"#), "{name}: {response}");
 
-        // The long value is stored in a shortened form, which ends with `…`.
+        // The long value is truncated with `…`.
         let stored = testing::get(format!("{url}/{name}/_search")).await.unwrap();
         assert!(
             stored.contains("x…"),
-            "{name}: OpenSearch has accepted the long value"
+            "{name}: OpenSearch accepted the oversized value"
         );
     }
 
-    // An operator already has templates with the alias `mine` for the prefixes `a` and `b`, an
-    // index for `c`, and a template for `d-audit`.
-    let own = |pattern| json!({"index_patterns": [pattern], "priority": 1, "template": {"aliases": {"mine": {}}}});
+    // The operator already has templates with the `mine` alias for prefixes `a` and `b`, an index
+    // for `c`, and a template for `d-audit`.
+    let operator_template = |pattern| json!({"index_patterns": [pattern], "priority": 1, "template": {"aliases": {"mine": {}}}});
     let client = tiercel_http_client::HttpOptions {
         url: Some(url.clone()),
         ..Default::default()
@@ -392,24 +387,24 @@ async fn opensearch_stores_each_alert_once_with_server() {
     .client(&[])
     .unwrap();
     for (path, body) in [
-        ("_index_template/composable", own("a-*")),
+        ("_index_template/composable", operator_template("a-*")),
         (
             "_template/legacy",
             json!({"index_patterns": ["b-*"], "aliases": {"mine": {}}}),
         ),
         ("c-2026.11.22/_doc", json!({"rule": "yesterday"})),
-        ("_index_template/longer", own("d-audit-*")),
+        ("_index_template/longer", operator_template("d-audit-*")),
     ] {
         client
-            .send(client.post_to(client.url_below(path)).json(&body))
+            .send(client.post_to(client.endpoint_url(path)).json(&body))
             .await
             .unwrap();
     }
 
-    // The templates of the operator must stay in effect for `a` and `b`. For `c` an index exists,
-    // and our `d-*` would compete with `d-audit-*`. So our template, which has `flat_object`, is
-    // created only from `e` on, where it overlaps only with our own templates. The example alert is
-    // from 2026-11-23, and the prefixes are compared in alphabetical order.
+    // The operator's templates must remain in effect for `a` and `b`. `c` already has an index, and
+    // our `d-*` would conflict with `d-audit-*`. Our template, identified by `flat_object`, is
+    // therefore created only for the prefixes that start with `e` or `f`, which overlap only with
+    // our own templates. The example alert is from 2026-11-23.
     for prefix in ["a", "b", "c", "d", "e", "e-audit", "f-audit", "f"] {
         let archive = archive(
             "elasticsearch",

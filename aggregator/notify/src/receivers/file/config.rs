@@ -1,4 +1,4 @@
-//! Options of `file`.
+//! File receiver configuration.
 
 use std::fs::OpenOptions;
 use std::io;
@@ -9,15 +9,15 @@ use schemars::JsonSchema;
 use serde::Deserialize;
 use tiercel_http_client::OptionError;
 
-use super::send::{LineFile, directory_of};
+use super::send::{LineFile, parent_dir};
 use crate::options::{BuiltReceiver, Context, Mode, NoOptions, ReceiverConfig};
 
 /// Appends JSON lines to a file on the leader.
 #[derive(Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct FileConfig {
-    /// The file is created with mode 0600 if it does not exist. It can be renamed at any time, for
-    /// example by logrotate.
+    /// Output file, created with mode 0600 if it doesn't exist. It is safe to rename the file at
+    /// any time, for example with logrotate.
     path: PathBuf,
 }
 
@@ -26,12 +26,11 @@ impl ReceiverConfig for FileConfig {
     const EXAMPLE: &'static str = "path: /var/log/tiercel/alerts.jsonl";
     type Shared = NoOptions;
 
-    // An audit trail should be complete. People who read notifications in a file choose
-    // `mode: notify`.
+    // Default to archive mode, since an audit trail should be complete.
     const MODES: &'static [Mode] = &[Mode::Archive, Mode::Notify];
 
     fn build(self, _: NoOptions, context: &Context<'_>) -> Result<BuiltReceiver, OptionError> {
-        check(&self.path).map_err(|reason| OptionError {
+        check_appendable(&self.path).map_err(|reason| OptionError {
             key: "path",
             reason,
         })?;
@@ -43,14 +42,14 @@ impl ReceiverConfig for FileConfig {
     }
 }
 
-/// Checks that the file can be appended to. Does not create it: `check` may run as another user
-/// than the aggregator.
-fn check(path: &Path) -> Result<(), String> {
-    let opened = OpenOptions::new().read(true).append(true).open(path);
-    match opened {
+/// Checks that `path` can be appended to. Doesn't create the file, because the `check` command may
+/// run as a different user than the aggregator.
+fn check_appendable(path: &Path) -> Result<(), String> {
+    let result = OpenOptions::new().read(true).append(true).open(path);
+    match result {
         Ok(_) => Ok(()),
         Err(error) if error.kind() == io::ErrorKind::NotFound => {
-            let directory = directory_of(path);
+            let directory = parent_dir(path);
             if directory.is_dir() {
                 Ok(())
             } else {

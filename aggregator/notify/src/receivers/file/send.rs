@@ -1,4 +1,4 @@
-//! Appends lines completely or not at all.
+//! All-or-nothing appends to a file.
 
 use std::fs::{File, OpenOptions};
 use std::io;
@@ -16,38 +16,38 @@ use tiercel_state::{ArchiveAlert, Notification};
 use crate::message::document;
 use crate::{Archive, DeliveryError, Notifier, Receiver, RejectedAlert};
 
-/// Only the owner may read the file, because alerts contain user names, paths and command lines.
+/// Owner-only, because alerts contain usernames, paths and command lines.
 const FILE_MODE: u32 = 0o600;
 
-/// Time limit of a write. The write itself cannot be cancelled and may still succeed later.
+/// A write that times out can't be canceled and may still succeed later.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Appends lines to one file. It is opened for each write, so that a renamed file is created again.
+/// Appends lines to a file. The file is reopened for each write, so it is recreated after rotation.
 #[derive(Debug)]
 pub(crate) struct LineFile {
     path: Arc<Path>,
-    /// This lock allows one writer at a time. A failed write truncates the file, which must not
-    /// remove the lines of another writer.
-    turn: Arc<Mutex<()>>,
+    /// Serializes writers. A failed write truncates the file, which must not remove another
+    /// writer's lines.
+    write_lock: Arc<Mutex<()>>,
 }
 
 impl LineFile {
     pub(crate) fn new(path: PathBuf) -> Self {
         Self {
             path: path.into(),
-            turn: Arc::default(),
+            write_lock: Arc::default(),
         }
     }
 
     async fn append(&self, lines: String) -> Result<(), DeliveryError> {
         let path = Arc::clone(&self.path);
-        let turn = Arc::clone(&self.turn);
+        let write_lock = Arc::clone(&self.write_lock);
         let write = tokio::task::spawn_blocking(move || {
-            let _turn = turn.lock();
+            let _guard = write_lock.lock();
             append(&path, &lines)
         });
 
-        // The three layers of the result are the time limit, the blocking task, and the write.
+        // The nested results come from the timeout, the blocking task and the write.
         let (may_have_arrived, error) = match tokio::time::timeout(WRITE_TIMEOUT, write).await {
             Ok(Ok(Ok(()))) => return Ok(()),
             Ok(Ok(Err(WriteError::NotStarted(error)))) => (false, error.into()),
@@ -93,7 +93,7 @@ impl Archive for LineFile {
     }
 }
 
-/// Why lines may not be in the file.
+/// A failed append, classified by whether any data was written.
 #[derive(Debug)]
 enum WriteError {
     /// Nothing was written.
@@ -102,8 +102,7 @@ enum WriteError {
     Started(io::Error),
 }
 
-/// Returns the directory that contains a file.
-pub(super) fn directory_of(path: &Path) -> &Path {
+pub(super) fn parent_dir(path: &Path) -> &Path {
     path.parent()
         .filter(|parent| !parent.as_os_str().is_empty())
         .unwrap_or(Path::new("."))
@@ -118,9 +117,9 @@ fn open(path: &Path) -> io::Result<File> {
         .mode(FILE_MODE)
         .open(path)?;
     if is_new {
-        // Sync the directory too. Without that, a power cut could lose the new file, although its
-        // content is on the disk.
-        File::open(directory_of(path))?.sync_all()?;
+        // Sync the directory too, or a power failure could lose the new file even though its
+        // contents are on disk.
+        File::open(parent_dir(path))?.sync_all()?;
     }
     Ok(file)
 }
@@ -129,29 +128,29 @@ fn append(path: &Path, lines: &str) -> Result<(), WriteError> {
     let mut file = open(path).map_err(WriteError::NotStarted)?;
     let metadata = file.metadata().map_err(WriteError::NotStarted)?;
     if !metadata.is_file() {
-        // Pipes and devices can neither be truncated nor synced.
+        // Pipes and devices can't be truncated or synced.
         return file
             .write_all(lines.as_bytes())
             .map_err(WriteError::Started);
     }
 
     let length = metadata.len();
-    // The new lines must not continue an incomplete last line.
-    let is_torn = ends_within_a_line(&file, length).map_err(WriteError::NotStarted)?;
-    let start = if is_torn { "\n" } else { "" };
+    // Terminate a torn last line before appending.
+    let is_torn = ends_mid_line(&file, length).map_err(WriteError::NotStarted)?;
+    let separator = if is_torn { "\n" } else { "" };
 
-    let written = file
-        .write_all(format!("{start}{lines}").as_bytes())
+    let result = file
+        .write_all(format!("{separator}{lines}").as_bytes())
         .and_then(|()| file.sync_data());
-    if written.is_err() {
-        // The lines that were written are removed, because the retry writes all of them again.
+    if result.is_err() {
+        // Roll back the partial write, since the retry rewrites every line.
         file.set_len(length).map_err(WriteError::Started)?;
     }
-    written.map_err(WriteError::Started)
+    result.map_err(WriteError::Started)
 }
 
-/// Whether the last line is incomplete, as after a power cut.
-fn ends_within_a_line(file: &File, length: u64) -> io::Result<bool> {
+/// Whether the last line is incomplete, which can happen after a power failure.
+fn ends_mid_line(file: &File, length: u64) -> io::Result<bool> {
     let Some(last) = length.checked_sub(1) else {
         return Ok(false);
     };

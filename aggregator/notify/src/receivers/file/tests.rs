@@ -1,4 +1,4 @@
-//! Content of the file.
+//! File receiver tests.
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
@@ -31,7 +31,7 @@ async fn lines_are_appended_to_a_private_file() {
 }
 
 #[tokio::test]
-async fn renamed_file_is_created_again() {
+async fn recreates_renamed_file() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("alerts.jsonl");
     let notifier = notifier(&path);
@@ -45,7 +45,7 @@ async fn renamed_file_is_created_again() {
 }
 
 #[tokio::test]
-async fn incomplete_line_of_a_crash_is_terminated() {
+async fn terminates_torn_line_after_crash() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("alerts.jsonl");
     fs::write(&path, "{\"half").unwrap();
@@ -58,23 +58,23 @@ async fn incomplete_line_of_a_crash_is_terminated() {
 }
 
 #[tokio::test]
-async fn concurrent_lines_stay_whole() {
+async fn concurrent_writes_do_not_interleave() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("alerts.jsonl");
     let notifier = notifier(&path);
     let notification = examples::finding();
     let deliveries = (0..20).map(|_| notifier.deliver(&notification));
-    for delivered in futures::future::join_all(deliveries).await {
-        delivered.unwrap();
+    for result in futures::future::join_all(deliveries).await {
+        result.unwrap();
     }
     let line = document::render(&notification);
     let text = fs::read_to_string(&path).unwrap();
-    assert_eq!(text.lines().filter(|found| *found == line).count(), 20);
+    assert_eq!(text.lines().filter(|actual| *actual == line).count(), 20);
     assert_eq!(text.lines().count(), 20);
 }
 
 #[tokio::test]
-async fn result_of_a_failed_write_is_unknown() {
+async fn failed_write_may_have_arrived() {
     let error = notifier(Path::new("/dev/full"))
         .deliver(&examples::finding())
         .await
@@ -110,11 +110,9 @@ async fn missing_directory_is_retryable() {
     );
 }
 
-/// Two example alerts are stored in a file, one line of JSON for each. The second line has the keys
-/// of Falco, such as `rule`, and below `tiercel` the fixed values of example 2. Parsing the line
-/// gives the same alert again.
+/// Each line has Falco's keys, such as `rule`, plus our metadata under `tiercel`.
 #[tokio::test]
-async fn archived_alerts_have_the_keys_of_falco_and_their_id() {
+async fn archived_alerts_round_trip_in_falco_format() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("alerts.jsonl");
     let rejected = notifier(&path)

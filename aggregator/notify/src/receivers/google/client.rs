@@ -1,4 +1,4 @@
-//! Requests with an access token, and the options of all services.
+//! The authenticated client and options shared by all Google Cloud receivers.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -19,16 +19,16 @@ use crate::DeliveryError;
 use crate::receivers::batches::retryable;
 use crate::receivers::cloud::{Environment, Ring};
 
-/// Server of the tokens of virtual machines and pods
-/// (https://cloud.google.com/compute/docs/metadata/overview). Requests to this address need no DNS
-/// and use no proxy.
+/// The metadata server, which issues tokens to VMs and pods
+/// (https://cloud.google.com/compute/docs/metadata/overview). Requests to this address bypass DNS
+/// and proxies.
 pub(super) const METADATA_HOST: &str = "169.254.169.254";
 
 #[derive(Debug, Default, Deserialize, JsonSchema)]
 pub(super) struct GoogleOptions {
-    /// Key file of a service account, or credential configuration of workload identity federation.
-    /// Default: the environment variable `GOOGLE_APPLICATION_CREDENTIALS`, or the service account
-    /// of the virtual machine or pod.
+    /// Service account key file or Workload Identity Federation credential configuration. Default:
+    /// the `GOOGLE_APPLICATION_CREDENTIALS` environment variable, or the service account attached
+    /// to the VM or pod.
     pub(super) credentials_file: Option<PathBuf>,
 }
 
@@ -61,7 +61,7 @@ pub(super) enum CredentialsFile {
 }
 
 impl GoogleOptions {
-    /// Builds the client of a service. `url` in the options replaces the URL of Google.
+    /// Builds a client for the service at `url`, unless `http` overrides the URL.
     pub(super) fn client(
         self,
         url: &str,
@@ -71,7 +71,7 @@ impl GoogleOptions {
             http.url.get_or_insert_with(|| url.to_owned());
         }
 
-        let tokens = TokenSource::new(Environment::of_receiver(&http), self.credentials_file);
+        let tokens = TokenSource::new(Environment::for_receiver(&http), self.credentials_file);
         let tokens = tokens.map_err(|error| OptionError {
             key: "credentials_file",
             reason: format!("{error:#}"),
@@ -86,7 +86,7 @@ impl GoogleOptions {
 }
 
 impl GoogleClient {
-    /// Sends a POST. `path` is percent-encoded and starts with a slash.
+    /// Sends a POST request. `path` must be percent-encoded and start with a slash.
     pub(super) async fn post(
         &self,
         path: &str,
@@ -104,7 +104,7 @@ impl GoogleClient {
             .header("content-type", content_type)
             .body(body.into());
 
-        // The token is sent only over HTTPS. Plain HTTP is for emulators, which need no token.
+        // Only send the token over HTTPS. Plain HTTP is for emulators, which don't need one.
         if self.url.scheme() == "https" {
             request = request.bearer_auth(self.tokens.get().await.map_err(not_sent)?);
         }
@@ -114,7 +114,7 @@ impl GoogleClient {
 }
 
 impl TokenSource {
-    /// Fails if the credentials file is invalid. The file is read again for each token.
+    /// Fails if the credentials file is invalid. The file is reread for each token.
     pub(super) fn new(
         environment: Environment,
         credentials_file: Option<PathBuf>,
@@ -135,7 +135,7 @@ impl TokenSource {
         })
     }
 
-    /// Keeps the access token until two minutes before it expires.
+    /// Returns an access token, cached until two minutes before it expires.
     pub(super) async fn get(&self) -> anyhow::Result<String> {
         let mut cached = self.cached.lock().await;
         if let Some(token) = cached.as_ref().filter(|token| token.is_valid()) {
@@ -145,7 +145,8 @@ impl TokenSource {
         Ok(cached.insert(token).access_token.clone())
     }
 
-    /// Requests an access token with the credentials file, or else from the metadata service.
+    /// Requests an access token using the credentials file, or from the metadata server if there is
+    /// no file.
     async fn load(&self) -> anyhow::Result<Token> {
         let environment = &self.environment;
         let credential = match &self.credentials_file {
@@ -171,8 +172,7 @@ impl TokenSource {
             },
         };
 
-        // The whole error reads "failed to get an access token: the response contains none".
-        credential?.token.context("the response contains none")
+        credential?.token.context("no token in response")
     }
 }
 
@@ -186,11 +186,11 @@ impl CredentialsFile {
             format!("{name}: expected JSON of type service_account or external_account")
         })?;
 
-        // A test signature finds an invalid private key early.
+        // Sign an empty message to catch an invalid private key early.
         if let Self::ServiceAccount { account, .. } = &file {
-            let signed =
+            let signature =
                 Ring::default().rsa_pkcs1v15_sha256_sign(account.private_key.as_bytes(), b"");
-            signed.with_context(|| name.to_string())?;
+            signature.with_context(|| name.to_string())?;
         }
         Ok(file)
     }

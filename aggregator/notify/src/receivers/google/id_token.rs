@@ -1,4 +1,4 @@
-//! ID tokens of a service account (https://google.aip.dev/auth/4116), which `reqsign` lacks.
+//! Service account ID tokens (https://google.aip.dev/auth/4116), which `reqsign` doesn't support.
 
 use std::path::PathBuf;
 use std::time::{Duration, SystemTime};
@@ -20,17 +20,17 @@ use super::client::{CredentialsFile, METADATA_HOST, TokenSource};
 use crate::message::percent_encode;
 use crate::receivers::cloud::{Environment, Ring, TokenCache};
 
-/// How long a token is cached. A new token is valid for an hour, but the metadata service may
-/// return one that has only a few minutes left.
-const KEPT: Duration = Duration::from_mins(3);
+/// A new token is valid for an hour, but the metadata server may return one with only a few minutes
+/// left.
+const CACHE_TTL: Duration = Duration::from_mins(3);
 
 #[derive(Debug, Clone, Default, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct IdTokenOptions {
-    /// Default: the URL without its query.
+    /// Token audience. Default: the URL without its query string.
     audience: Option<String>,
-    /// As for `gcp_storage`. With workload identity federation, it must name a service account to
-    /// impersonate.
+    /// Same as for `gcp_storage`. With Workload Identity Federation, the file must specify a
+    /// service account to impersonate.
     credentials_file: Option<PathBuf>,
 }
 
@@ -43,7 +43,7 @@ pub(crate) struct IdTokenSource {
 
 impl IdTokenOptions {
     pub(crate) fn source(self, http: &HttpOptions) -> Result<IdTokenSource, OptionError> {
-        let failed = |reason| OptionError {
+        let option_error = |reason| OptionError {
             key: "google_id_token",
             reason,
         };
@@ -52,7 +52,9 @@ impl IdTokenOptions {
             .keys()
             .any(|name| name.eq_ignore_ascii_case("authorization"));
         if has_header || http.basic_auth.is_some() || http.bearer_token_file.is_some() {
-            return Err(failed("other credentials are set too".to_owned()));
+            return Err(option_error(
+                "cannot be used with other credentials".to_owned(),
+            ));
         }
 
         let mut url = http.url()?;
@@ -61,9 +63,10 @@ impl IdTokenOptions {
             .audience
             .unwrap_or_else(|| url.as_str().trim_end_matches('/').to_owned());
 
-        let access_tokens = TokenSource::new(Environment::of_receiver(http), self.credentials_file);
+        let access_tokens =
+            TokenSource::new(Environment::for_receiver(http), self.credentials_file);
         Ok(IdTokenSource::new(
-            access_tokens.map_err(|error| failed(format!("{error:#}")))?,
+            access_tokens.map_err(|error| option_error(format!("{error:#}")))?,
             audience,
         ))
     }
@@ -80,12 +83,13 @@ impl IdTokenSource {
 
     pub(crate) async fn get(&self) -> anyhow::Result<String> {
         self.cached
-            .get(async { Ok((self.load().await?, KEPT)) })
+            .get(async { Ok((self.load().await?, CACHE_TTL)) })
             .await
             .context("failed to get an ID token")
     }
 
-    /// Requests an ID token with the credentials file, or else from the metadata service.
+    /// Requests an ID token using the credentials file, or from the metadata server if there is no
+    /// file.
     async fn load(&self) -> anyhow::Result<String> {
         let Some(path) = &self.access_tokens.credentials_file else {
             return self.load_from_metadata().await;
@@ -98,7 +102,8 @@ impl IdTokenSource {
             CredentialsFile::ExternalAccount {
                 service_account_impersonation_url: url,
             } => {
-                let url = url.context("the credential configuration names no service account")?;
+                let url =
+                    url.context("the credential configuration does not specify a service account")?;
                 self.load_by_impersonation(&url).await
             }
         }
@@ -144,18 +149,18 @@ impl IdTokenSource {
         self.request_token(request, "token").await
     }
 
-    /// Sends a request, and returns the value of `key` in its JSON response.
+    /// Sends a request and returns the `key` field of the JSON response.
     async fn request_token(&self, request: Request<Bytes>, key: &str) -> anyhow::Result<String> {
         let response = self.access_tokens.environment.send(request).await?;
         let response: Value = serde_json::from_str(&response).unwrap_or_default();
         response[key]
             .as_str()
             .map(str::to_owned)
-            .context("the response contains none")
+            .context("no token in response")
     }
 
-    /// Returns an access token of the workload itself, without impersonation. The service account
-    /// may lack the permission to request ID tokens for itself.
+    /// Returns the workload's own access token, without impersonation. The service account may not
+    /// have permission to request ID tokens for itself.
     async fn federated_token(&self) -> anyhow::Result<String> {
         let TokenSource {
             environment,
@@ -165,7 +170,7 @@ impl IdTokenSource {
         let file = std::fs::read(
             credentials_file
                 .as_ref()
-                .expect("an external account is from a file"),
+                .expect("external accounts always come from a file"),
         )?;
         let mut file: serde_json::Map<String, Value> = serde_json::from_slice(&file)?;
         file.remove("service_account_impersonation_url");
@@ -175,11 +180,11 @@ impl IdTokenSource {
             .load(provider)
             .await?
             .token
-            .context("the response contains no access token")?
+            .context("no access token in response")?
             .access_token)
     }
 
-    /// Returns the signed JWT with which a service account requests an ID token (RFC 7523).
+    /// Returns the signed JWT that a service account exchanges for an ID token (RFC 7523).
     fn assertion(&self, account: &ServiceAccount, token_uri: &str) -> anyhow::Result<String> {
         let now = UnixMillis::from(SystemTime::now()).0 / 1000;
         let claims = json!({
@@ -191,11 +196,14 @@ impl IdTokenSource {
         });
 
         let parts = [json!({"alg": "RS256", "typ": "JWT"}), claims];
-        let text = parts
+        let signing_input = parts
             .map(|part| URL_SAFE_NO_PAD.encode(part.to_string()))
             .join(".");
         let signature = Ring::default()
-            .rsa_pkcs1v15_sha256_sign(account.private_key.as_bytes(), text.as_bytes())?;
-        Ok(format!("{text}.{}", URL_SAFE_NO_PAD.encode(signature)))
+            .rsa_pkcs1v15_sha256_sign(account.private_key.as_bytes(), signing_input.as_bytes())?;
+        Ok(format!(
+            "{signing_input}.{}",
+            URL_SAFE_NO_PAD.encode(signature)
+        ))
     }
 }

@@ -1,4 +1,4 @@
-//! Services of Google Cloud, through their HTTP APIs.
+//! Google Cloud receivers, built on the HTTP APIs.
 
 mod client;
 mod id_token;

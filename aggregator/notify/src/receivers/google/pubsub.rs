@@ -1,4 +1,4 @@
-//! Messages of a topic.
+//! Google Cloud Pub/Sub receiver.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -14,13 +14,13 @@ use crate::message::percent_encode;
 use crate::options::{BuiltReceiver, Context, Mode, ReceiverConfig};
 use crate::receivers::batches::{BatchReceiver, Item, ItemError, Service};
 
-/// Publishes alerts to Google Cloud Pub/Sub. The attribute `id` is the ID of the alert.
+/// Publishes alerts to Google Cloud Pub/Sub. The `id` attribute holds the alert ID.
 #[derive(Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct PubSubConfig {
-    /// Project of the topic.
+    /// ID of the project that owns the topic.
     project_id: String,
-    /// Topic.
+    /// Topic name.
     topic: String,
     #[serde(flatten)]
     google: GoogleOptions,
@@ -51,7 +51,7 @@ impl ReceiverConfig for PubSubConfig {
 }
 
 impl Service for Topic {
-    // The limit for a request is 10 MB in base64
+    // Requests are limited to 10 MB after base64 encoding
     // (https://cloud.google.com/pubsub/quotas#resource_limits).
     const ITEMS_MAX: usize = 1_000;
     const BYTES_MAX: usize = 7_000_000;

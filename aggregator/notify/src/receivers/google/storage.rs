@@ -1,4 +1,4 @@
-//! Objects with compressed JSON lines.
+//! Google Cloud Storage receiver.
 
 use std::num::NonZeroUsize;
 
@@ -12,23 +12,25 @@ use super::client::{GoogleClient, GoogleOptions};
 use crate::message::percent_encode;
 use crate::options::{BuiltReceiver, Context, Mode, ReceiverConfig};
 use crate::receivers::batches::{
-    BatchReceiver, Item, ItemError, OBJECT_INTERVAL_DEFAULT, Service, object, object_batching,
+    BatchReceiver, Item, ItemError, OBJECT_INTERVAL_DEFAULT, Service, encode_object,
+    object_batching,
 };
 use crate::{Batching, DeliveryError};
 
-/// Stores alerts as objects in Google Cloud Storage. Each object contains a batch as compressed
-/// JSON lines. The service account needs the role Storage Object User.
+/// Stores alerts in Google Cloud Storage. Each object holds one batch as compressed JSON Lines. The
+/// service account needs the Storage Object User role.
 #[derive(Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct StorageConfig {
-    /// Bucket.
+    /// Bucket name.
     bucket: String,
-    /// Start of the names. They continue with date, hour and the ID of the first alert.
+    /// Object name prefix. The date, hour and first alert's ID are appended to it.
     #[serde(default)]
     prefix: String,
-    /// An object is written when it has this many alerts, or fewer that are very large. Default: 10000.
+    /// Maximum number of alerts per object. Very large alerts result in smaller batches. Default:
+    /// 10000.
     batch_size: Option<NonZeroUsize>,
-    /// A smaller one is written when its first alert has waited for this time. Default: 30s.
+    /// Maximum time an alert waits before a partial batch is written. Default: 30s.
     batch_interval: Option<TimeSpan>,
     #[serde(flatten)]
     google: GoogleOptions,
@@ -84,7 +86,7 @@ impl Service for Bucket {
         items: &'a [Item],
     ) -> BoxFuture<'a, Result<Vec<ItemError>, DeliveryError>> {
         Box::pin(async {
-            let (name, content) = object(&self.prefix, items);
+            let (name, content) = encode_object(&self.prefix, items);
             let bucket = percent_encode(&self.name);
             let name = percent_encode(&name);
             let path = format!("/upload/storage/v1/b/{bucket}/o?uploadType=media&name={name}");

@@ -1,4 +1,4 @@
-//! Storage over TLS with tokens of a service account, and the emulator of Pub/Sub.
+//! Tests for Google Cloud authentication, Cloud Storage and Pub/Sub.
 
 use std::fs;
 use std::io::Read as _;
@@ -39,8 +39,8 @@ async fn call(client: &HttpClient, method: Method, url: String, body: Value) -> 
         .to_vec()
 }
 
-/// Creates the key file of a service account and serves its tokens.
-fn serve_tokens(key_file: &Path) {
+/// Writes a service account key file and starts a token server for it.
+fn mock_service_account(key_file: &Path) {
     let key_path = key_file.with_extension("pem");
     let openssl = Command::new("openssl")
         .args(["genpkey", "-quiet", "-algorithm", "RSA", "-out"])
@@ -58,21 +58,22 @@ fn serve_tokens(key_file: &Path) {
         .as_ref()
         .to_vec();
 
-    // The request has a JWT (`header.claims.signature`), which must be signed with the key above.
+    // The request carries a JWT (`header.claims.signature`), which must be signed with the key
+    // above.
     let url = testing::serve(0, move |_, body| {
         let assertion = body.rsplit_once("&assertion=").unwrap().1;
-        let (text, signature) = assertion.rsplit_once('.').unwrap();
+        let (signing_input, signature) = assertion.rsplit_once('.').unwrap();
         let signature = URL_SAFE_NO_PAD.decode(signature).unwrap();
         UnparsedPublicKey::new(&RSA_PKCS1_2048_8192_SHA256, &public_key)
-            .verify(text.as_bytes(), &signature)
+            .verify(signing_input.as_bytes(), &signature)
             .unwrap();
         let claims = URL_SAFE_NO_PAD
-            .decode(text.split_once('.').unwrap().1)
+            .decode(signing_input.split_once('.').unwrap().1)
             .unwrap();
         let claims: Value = serde_json::from_slice(&claims).unwrap();
         assert_eq!(claims["iss"], "alerts@project.iam.gserviceaccount.com");
 
-        // A request with an audience asks for an ID token, which is `for-AUDIENCE` here.
+        // Requests with an audience get the ID token `for-AUDIENCE`.
         let id_token = claims["target_audience"]
             .as_str()
             .map(|audience| format!("for-{audience}"));
@@ -87,19 +88,18 @@ fn serve_tokens(key_file: &Path) {
 }
 
 #[tokio::test]
-async fn token_of_a_key_or_the_machine_is_kept_until_shortly_before_it_expires() {
+async fn caches_access_token_until_near_expiry() {
     if !tiercel_skip::has_program("openssl") {
         return;
     }
     let directory = tempfile::tempdir().unwrap();
     let key_file = directory.path().join("account.json");
 
-    // This writes the key file of a service account, and starts the token server that it names.
-    serve_tokens(&key_file);
+    mock_service_account(&key_file);
 
-    // The metadata service of the machine issues a new token for each request. A token for an hour
-    // is reused, but a token that expires in 60 seconds is not.
-    for (expires_in, is_kept) in [(3600, true), (60, false)] {
+    // The metadata server issues a new token for each request. A one-hour token is reused, but a
+    // 60-second token is not.
+    for (expires_in, is_cached) in [(3600, true), (60, false)] {
         let url = testing::serve(0, move |request, _| {
             assert_eq!(
                 request.uri.path(),
@@ -110,13 +110,13 @@ async fn token_of_a_key_or_the_machine_is_kept_until_shortly_before_it_expires()
                 .into_response()
         });
         let host = ("GCE_METADATA_HOST", url.trim_start_matches("http://"));
-        let machine = TokenSource::new(environment(&[host]), None).unwrap();
+        let metadata_source = TokenSource::new(environment(&[host]), None).unwrap();
         assert_eq!(
-            machine.get().await.unwrap() == machine.get().await.unwrap(),
-            is_kept
+            metadata_source.get().await.unwrap() == metadata_source.get().await.unwrap(),
+            is_cached
         );
 
-        // A key file takes precedence over the machine. Its server issues the token `token`.
+        // A key file takes precedence over the metadata server.
         let variable = ("GOOGLE_APPLICATION_CREDENTIALS", key_file.to_str().unwrap());
         assert_eq!(
             TokenSource::new(environment(&[host, variable]), None)
@@ -129,9 +129,9 @@ async fn token_of_a_key_or_the_machine_is_kept_until_shortly_before_it_expires()
     }
 }
 
-/// The requests are those of https://google.aip.dev/auth/4117.
+/// Follows https://google.aip.dev/auth/4117.
 #[tokio::test]
-async fn token_of_a_workload_is_exchanged() {
+async fn exchanges_workload_token() {
     // The server exchanges only the workload token `of-pod` for an access token.
     let url = testing::serve(0, |_, body| {
         if body.contains("token-exchange") && body.contains("of-pod") {
@@ -144,25 +144,26 @@ async fn token_of_a_workload_is_exchanged() {
             .into_response()
     });
     let directory = tempfile::tempdir().unwrap();
-    let [token, configuration] = ["token", "configuration"].map(|name| directory.path().join(name));
+    let [token_file, config_file] =
+        ["token", "configuration"].map(|name| directory.path().join(name));
     let account = json!({
-        "type": "external_account", "token_url": format!("{url}/v1/token"), "credential_source": {"file": token},
+        "type": "external_account", "token_url": format!("{url}/v1/token"), "credential_source": {"file": token_file},
         "audience": "//iam.googleapis.com/projects/1/locations/global/workloadIdentityPools/pool/providers/cluster",
         "subject_token_type": "urn:ietf:params:oauth:token-type:jwt",
     });
-    fs::write(&configuration, account.to_string()).unwrap();
-    let source = TokenSource::new(environment(&[]), Some(configuration)).unwrap();
+    fs::write(&config_file, account.to_string()).unwrap();
+    let source = TokenSource::new(environment(&[]), Some(config_file)).unwrap();
     let error = async || format!("{:#}", source.get().await.unwrap_err());
 
-    // The file with the workload token is first missing, then has a rejected token, and then works.
+    // Try a missing token file, then a rejected token, then a valid one.
     assert!(
         error()
             .await
-            .contains(&format!("failed to read {}", token.display())),
+            .contains(&format!("failed to read {}", token_file.display())),
         "{}",
         error().await
     );
-    fs::write(&token, "expired").unwrap();
+    fs::write(&token_file, "expired").unwrap();
     assert!(
         error()
             .await
@@ -170,23 +171,22 @@ async fn token_of_a_workload_is_exchanged() {
         "{}",
         error().await
     );
-    fs::write(&token, "of-pod").unwrap();
+    fs::write(&token_file, "of-pod").unwrap();
     assert_eq!(source.get().await.unwrap(), "federated");
 }
 
 #[tokio::test]
-async fn errors_of_a_key_file_name_the_cause_and_not_the_key() {
+async fn key_file_errors_do_not_leak_key() {
     if !tiercel_skip::has_program("openssl") {
         return;
     }
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("account.json");
 
-    // This writes a valid key file of a service account, and starts the token server that it names.
-    serve_tokens(&path);
+    mock_service_account(&path);
     let valid: Value = serde_json::from_slice(&fs::read(&path).unwrap()).unwrap();
 
-    // Each case spoils one key of the valid file. The value `SECRET` must not appear in the error.
+    // Each case corrupts one field of the valid file. `SECRET` must not appear in the error.
     for (key, value, expected) in [
         (
             "type",
@@ -222,26 +222,26 @@ async fn errors_of_a_key_file_name_the_cause_and_not_the_key() {
 
 /// Tests `gcp_storage` against an emulator (gcp-storage-emulator).
 #[tokio::test]
-async fn storage_has_each_batch_once_with_server() {
+async fn stores_each_batch_once_with_server() {
     if !tiercel_skip::has_program("openssl") {
         return;
     }
     let directory = tempfile::tempdir().unwrap();
     let key_file = directory.path().join("account.json");
-    serve_tokens(&key_file);
+    mock_service_account(&key_file);
     let port = free_port();
 
-    // The emulator has no TLS, so a proxy terminates TLS for it.
+    // The emulator doesn't support TLS, so terminate it in a proxy.
     let HttpOptions {
         ca_file, proxy_url, ..
     } = testing::proxy_with_tls(directory.path(), "storage.googleapis.com", port).await;
     let options = json!({
         "proxy_url": proxy_url, "ca_file": ca_file, "credentials_file": key_file, "bucket": "alerts", "prefix": "a b",
     });
-    let archive = testing::archive_of("gcp_storage", &options);
+    let archive = testing::archive_from_json("gcp_storage", &options);
     let alerts = [1, 2].map(examples::archived);
 
-    // The emulator does not run yet.
+    // The emulator isn't running yet.
     let error = archive.store(&alerts).await.unwrap_err();
     assert!(
         matches!(
@@ -254,7 +254,7 @@ async fn storage_has_each_batch_once_with_server() {
         "{error:?}"
     );
 
-    // The emulator runs, but the bucket does not exist yet.
+    // The emulator is running, but the bucket doesn't exist yet.
     let arguments = [
         "start",
         "--host",
@@ -273,7 +273,7 @@ async fn storage_has_each_batch_once_with_server() {
         "{error:?}"
     );
 
-    // The bucket is created. A second archive, as on a new leader, repeats the batch.
+    // Create the bucket. A second archive, like one on a new leader, retries the batch.
     let url = format!("http://127.0.0.1:{port}");
     let client = HttpOptions {
         url: Some(url.clone()),
@@ -290,15 +290,15 @@ async fn storage_has_each_batch_once_with_server() {
     .await;
     assert_eq!(archive.store(&alerts).await.unwrap(), []);
     assert_eq!(
-        testing::archive_of("gcp_storage", &options)
+        testing::archive_from_json("gcp_storage", &options)
             .store(&alerts)
             .await
             .unwrap(),
         []
     );
 
-    // The bucket has one object, which contains both alerts. Its name has the prefix, the date and
-    // hour of the first alert, and the ID of that alert.
+    // Both alerts are in one object, whose name is the prefix plus the first alert's date, hour and
+    // ID.
     let objects = call(
         &client,
         Method::GET,
@@ -334,7 +334,8 @@ async fn storage_has_each_batch_once_with_server() {
 async fn topic_gets_each_alert_once_with_server() {
     if !Path::new(PUBSUB_EMULATOR).exists() {
         return tiercel_skip::skip(format!(
-            "{PUBSUB_EMULATOR} does not exist; the package google-cloud-cli-pubsub-emulator contains it"
+            "{PUBSUB_EMULATOR} does not exist; install the google-cloud-cli-pubsub-emulator \
+             package"
         ));
     }
     let port = free_port();
@@ -345,7 +346,7 @@ async fn topic_gets_each_alert_once_with_server() {
         port,
     );
     let options = json!({"url": url, "project_id": "p", "topic": "alerts", "timeout": "60s"});
-    let archive = testing::archive_of("gcp_pubsub", &options);
+    let archive = testing::archive_from_json("gcp_pubsub", &options);
     let alerts = [1, 2, 3].map(examples::archived);
 
     // The topic does not exist yet.
@@ -355,7 +356,7 @@ async fn topic_gets_each_alert_once_with_server() {
         "{error:?}"
     );
 
-    // The topic and a subscription are created, and the same batch is stored twice.
+    // Create the topic and a subscription, then store the same batch twice.
     let client = HttpOptions {
         url: Some(url.clone()),
         timeout: Some("60s".to_owned()),
@@ -378,7 +379,7 @@ async fn topic_gets_each_alert_once_with_server() {
     assert_eq!(archive.store(&alerts).await.unwrap(), []);
     assert_eq!(archive.store(&alerts).await.unwrap(), []);
 
-    // The subscription has each alert once, with its ID as an attribute.
+    // The subscription receives each alert once, with its ID as an attribute.
     let pulled = call(
         &client,
         Method::POST,
@@ -411,16 +412,16 @@ async fn topic_gets_each_alert_once_with_server() {
     assert_eq!(messages, expected);
 }
 
-/// The requests are those of https://google.aip.dev/auth/4116.
+/// Follows https://google.aip.dev/auth/4116.
 #[tokio::test]
-async fn id_token_is_from_a_key_a_workload_or_the_machine() {
+async fn loads_id_token_from_each_credential_source() {
     if !tiercel_skip::has_program("openssl") {
         return;
     }
 
-    // One server plays the webhook (`/alerts`), the two steps of a workload's token exchange, and
-    // the metadata service. The webhook accepts only an ID token for its own URL. In this test, the
-    // ID token for a URL is the text `for-URL`.
+    // One server mocks the webhook (`/alerts`), both steps of the workload token exchange, and the
+    // metadata server. The webhook requires an ID token for its own URL, which here is the string
+    // `for-URL`.
     let url = testing::serve(0, |request, body| {
         let header = |name| {
             request
@@ -453,10 +454,9 @@ async fn id_token_is_from_a_key_a_workload_or_the_machine() {
     let directory = tempfile::tempdir().unwrap();
     let [key, workload] = ["account.json", "workload.json"].map(|name| directory.path().join(name));
 
-    // This writes the key file of a service account, and starts another server for its ID tokens.
-    serve_tokens(&key);
+    mock_service_account(&key);
 
-    // The server accepts any workload token, so any file that is not empty serves as its source.
+    // The server accepts any workload token, so any non-empty file works as the source.
     let account = json!({
         "type": "external_account", "token_url": format!("{url}/v1/token"), "credential_source": {"file": "/proc/self/comm"},
         "audience": "//iam.googleapis.com/projects/1/locations/global/workloadIdentityPools/pool/providers/cluster",
@@ -465,24 +465,23 @@ async fn id_token_is_from_a_key_a_workload_or_the_machine() {
     });
     fs::write(&workload, account.to_string()).unwrap();
 
-    // With a key and with a workload identity, the webhook accepts the request.
+    // Both a key file and a workload identity can authenticate to the webhook.
     for file in [key, workload] {
         let options = format!(
             "url: '{url}/alerts?a=b', google_id_token: {{credentials_file: {}}}",
             file.display()
         );
-        testing::store(&*testing::archive("webhook", &options), [1])
+        testing::store_examples(&*testing::archive("webhook", &options), [1])
             .await
             .unwrap();
     }
 
-    // As its token, the fake metadata service returns the header and the query that it has
-    // received.
-    let machine = TokenSource::new(
+    // The mock metadata server echoes the header and query string as the token.
+    let metadata_source = TokenSource::new(
         environment(&[("GCE_METADATA_HOST", url.trim_start_matches("http://"))]),
         None,
     );
-    let tokens = super::IdTokenSource::new(machine.unwrap(), "https://a".to_owned());
+    let tokens = super::IdTokenSource::new(metadata_source.unwrap(), "https://a".to_owned());
     assert_eq!(
         tokens.get().await.unwrap(),
         "Google audience=https%3A%2F%2Fa"

@@ -1,4 +1,4 @@
-//! Options of `kafka`.
+//! Kafka receiver configuration.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -16,36 +16,35 @@ use crate::receivers::aws::MskOptions;
 use crate::receivers::broker::{BrokerArchive, BrokerOptions, Brokers};
 use crate::receivers::oauth::OAuthOptions;
 
-/// Produces alerts to a topic of Kafka 0.11 or later, or of a compatible broker. All in-sync
-/// replicas confirm them. If the user may read the topic and is its only producer, alerts are not
-/// produced again after a failure. Azure Event Hubs: port 9093 of the namespace, `tls: true`,
-/// username `$ConnectionString` and the connection string as password.
+/// Produces alerts to a topic on Kafka 0.11+ or a compatible broker. Writes are acknowledged by all
+/// in-sync replicas. Retries don't create duplicates as long as the user can read the topic and is
+/// its only producer. For Azure Event Hubs, connect to the namespace on port 9093 with `tls: true`,
+/// the username `$ConnectionString`, and the connection string as the password.
 #[derive(Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct KafkaConfig {
-    /// Hosts and ports of some brokers; the others are discovered.
+    /// Bootstrap brokers, as `host:port`. The rest are discovered automatically.
     brokers: Vec<String>,
-    /// Topic. It must exist. Default: `falco`.
+    /// Topic name. The topic must already exist. Default: `falco`.
     topic: Option<String>,
-    /// Template for the key of a message; alerts with the same key are in the same partition.
-    /// Default: the alert ID (`{{ tiercel.alert_id }}`), by which consumers and log compaction
-    /// recognise duplicates.
+    /// Message key template. Alerts with the same key go to the same partition. Default: the alert
+    /// ID (`{{ tiercel.alert_id }}`), which lets consumers and log compaction detect duplicates.
     key: Option<String>,
-    /// `none` (default), `gzip` or `snappy`.
+    /// Compression codec: `none` (default), `gzip` or `snappy`.
     #[serde(default)]
     compression: Compression,
-    /// With `username`: `PLAIN` (default), `SCRAM-SHA-256` or `SCRAM-SHA-512`. Otherwise
-    /// `OAUTHBEARER` or `AWS_MSK_IAM`.
+    /// SASL mechanism. With `username`, use `PLAIN` (default), `SCRAM-SHA-256` or `SCRAM-SHA-512`.
+    /// Without it, use `OAUTHBEARER` or `AWS_MSK_IAM`.
     sasl_mechanism: Option<SaslMechanism>,
-    /// For `OAUTHBEARER`: `token_url`, `client_id`, `client_secret_file`, and optionally `scopes`
-    /// and `ca_file`.
+    /// OAuth 2.0 client for `OAUTHBEARER`: `token_url`, `client_id`, `client_secret_file`, and
+    /// optionally `scopes` and `ca_file`.
     oauth2: Option<OAuthOptions>,
-    /// For `OAUTHBEARER`, such as `logicalCluster` and `identityPoolId` of Confluent Cloud.
-    /// Default: none.
+    /// SASL extensions for `OAUTHBEARER`, such as Confluent Cloud's `logicalCluster` and
+    /// `identityPoolId`. Default: none.
     #[serde(default)]
     sasl_extensions: BTreeMap<String, String>,
-    /// For `AWS_MSK_IAM`: `region`, `credentials_file`, `role_arn` and `external_id`, as for `s3`.
-    /// Default: the region of the first broker, and the credentials of the environment.
+    /// AWS options for `AWS_MSK_IAM`: `region`, `credentials_file`, `role_arn` and `external_id`,
+    /// as for `s3`. Default: the first broker's region, and credentials from the environment.
     aws: Option<MskOptions>,
 }
 
@@ -103,18 +102,18 @@ impl ReceiverConfig for KafkaConfig {
 }
 
 impl KafkaConfig {
-    /// Returns how to log in, if `sasl_mechanism` fits the other options.
+    /// Returns the authentication method. Fails if `sasl_mechanism` conflicts with the other
+    /// options.
     fn login(&mut self, brokers: &Brokers) -> Result<Login, OptionError> {
         use SaslMechanism::{AwsMskIam, OAuthBearer, Plain, ScramSha256, ScramSha512};
-        let requires = |key, what: &str| {
+        let requires = |key, requirement: &str| {
             Err(OptionError {
                 key,
-                reason: format!("requires {what}"),
+                reason: format!("requires {requirement}"),
             })
         };
 
-        // The Kafka client sends these keys and values together with the token. It gets the token
-        // from `callback` at each login.
+        // The Kafka client sends these extensions along with the token.
         let bearer_kvs: Vec<_> = std::mem::take(&mut self.sasl_extensions)
             .into_iter()
             .collect();
@@ -129,9 +128,7 @@ impl KafkaConfig {
             })
         };
 
-        // The valid combinations come first. The remaining arms say which option is wrong.
-        // `has_login` means that `username` and `password_file` are set. Without them,
-        // `Login::Password` does not log in at all.
+        // Valid combinations come first. The remaining arms report the offending option.
         match (
             self.sasl_mechanism,
             brokers.has_login(),
@@ -157,18 +154,20 @@ impl KafkaConfig {
             (None, _, None, Some(_)) => requires("aws", "`sasl_mechanism: AWS_MSK_IAM`"),
             (Some(OAuthBearer), ..) => requires(
                 "sasl_mechanism",
-                "`oauth2`, and neither `username` nor `aws`",
+                "`oauth2` and cannot be used with `username` or `aws`",
             ),
-            (Some(AwsMskIam), ..) => requires("sasl_mechanism", "neither `username` nor `oauth2`"),
+            (Some(AwsMskIam), ..) => {
+                requires("sasl_mechanism", "`username` and `oauth2` to be unset")
+            }
             (Some(Plain | ScramSha256 | ScramSha512), ..) => requires(
                 "sasl_mechanism",
-                "`username`, and neither `oauth2` nor `aws`",
+                "`username` and cannot be used with `oauth2` or `aws`",
             ),
         }
     }
 }
 
-/// Wraps a source of tokens in the callback that the Kafka client calls when it logs in.
+/// Adapts a token source to the callback that the Kafka client invokes at each login.
 fn callback<S: Send + Sync + 'static>(
     source: S,
     get: fn(&S) -> BoxFuture<'_, anyhow::Result<String>>,

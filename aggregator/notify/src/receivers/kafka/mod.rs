@@ -1,4 +1,4 @@
-//! Produces alerts to a topic of Kafka.
+//! Produces alerts to a Kafka topic.
 
 mod config;
 mod send;

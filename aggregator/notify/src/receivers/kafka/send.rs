@@ -1,4 +1,4 @@
-//! Produces batches for all partitions.
+//! Partitions alerts and produces them in batches.
 
 use std::collections::{BTreeMap, HashSet};
 use std::time::Duration;
@@ -15,11 +15,11 @@ use rskafka::record::Record;
 use crate::RejectedAlert;
 use crate::receivers::broker::{Broker, Brokers, Message};
 
-/// The limit for the records of one request to a partition. It is below the default of the broker's
+/// Maximum size of one produce request to a partition. This is below the broker's default
 /// `message.max.bytes`.
 const BATCH_BYTES_MAX: usize = 900_000;
 
-/// Limits of a request that reads stored records. They are the defaults of Kafka's consumers.
+/// Fetch request limits, matching the Kafka consumer defaults.
 const FETCH_BYTES_MAX: i32 = 1 << 20;
 const FETCH_WAIT_MS: i32 = 500;
 
@@ -32,7 +32,8 @@ pub(super) struct Kafka {
 }
 
 pub(super) enum Login {
-    /// The SASL mechanism for user name and password. Without a user name, there is no login.
+    /// The SASL mechanism for password authentication. Authentication is skipped if no username is
+    /// set.
     Password(fn(Credentials) -> SaslConfig),
     Token(OauthBearerCredentials),
 }
@@ -40,7 +41,7 @@ pub(super) enum Login {
 /// Connections to all partitions of the topic.
 pub(super) struct Producer {
     partitions: Vec<PartitionClient>,
-    /// The ID of the first alert of the previous batch.
+    /// The first alert ID in the previous batch.
     previous_first_id: Option<String>,
 }
 
@@ -51,7 +52,7 @@ impl Broker for Kafka {
         &self.brokers
     }
 
-    /// Logs in, and opens a client for each partition of the topic.
+    /// Authenticates and opens a client for each partition of the topic.
     async fn connect(&self) -> anyhow::Result<Producer> {
         let addresses = self
             .brokers
@@ -59,8 +60,8 @@ impl Broker for Kafka {
             .iter()
             .map(ToString::to_string)
             .collect();
-        // The client's own retries are turned off, so that it reports errors at once. The archive
-        // retries the batch anyway.
+        // Disable the client's retries so that errors surface immediately. The archive retries the
+        // batch anyway.
         let backoff = BackoffConfig {
             deadline: Some(Duration::ZERO),
             ..BackoffConfig::default()
@@ -99,8 +100,8 @@ impl Broker for Kafka {
         })
     }
 
-    /// Distributes messages over the partitions by their subject, and produces those that are not
-    /// stored yet. Returns the alerts that are too large for the topic.
+    /// Partitions messages by key and produces any that aren't already stored. Returns the alerts
+    /// that are too large for the topic.
     async fn publish(
         &self,
         producer: &mut Producer,
@@ -111,21 +112,22 @@ impl Broker for Kafka {
             previous_first_id,
         } = producer;
 
-        // A batch may have been sent before in two cases. The first batch of a connection may
-        // follow an error or a change of leader. A batch that starts with the same alert as the
-        // previous batch means that the position of the archive was not committed.
+        // A batch may be a retry in two cases:
+        // - It's the first batch on this connection, so it may follow an error or a leader change.
+        // - It starts with the same alert as the previous batch, which means that the archive
+        //   position wasn't committed.
         let first_id = messages.first().map(|message| message.alert_id.clone());
-        let may_be_repeated = previous_first_id.is_none() || *previous_first_id == first_id;
+        let may_be_retry = previous_first_id.is_none() || *previous_first_id == first_id;
         *previous_first_id = first_id;
 
         let mut batches: Vec<Vec<Message>> = partitions.iter().map(|_| Vec::new()).collect();
         for message in messages {
-            // librdkafka chooses the partition in the same way by default.
+            // Matches librdkafka's default partitioner.
             let partition = crc32fast::hash(message.subject.as_bytes()) as usize % batches.len();
             batches[partition].push(message);
         }
 
-        if may_be_repeated {
+        if may_be_retry {
             let removals = partitions
                 .iter()
                 .zip(&mut batches)
@@ -142,8 +144,7 @@ impl Broker for Kafka {
 }
 
 impl Kafka {
-    /// Produces messages to one partition, in order. Returns the messages that are too large for
-    /// it.
+    /// Produces messages to one partition, in order. Returns the oversized messages.
     async fn produce(
         &self,
         partition: &PartitionClient,
@@ -151,7 +152,7 @@ impl Kafka {
     ) -> Result<Vec<RejectedAlert>, Error> {
         let mut rejected = Vec::new();
 
-        // This is a stack: a batch that is too large is replaced by its halves, the first on top.
+        // Used as a stack: an oversized batch is split in two, with the first half on top.
         let mut batches = vec![messages];
         while let Some(batch) = batches.pop() {
             let bytes: usize = batch.iter().map(|message| message.document.len()).sum();
@@ -169,9 +170,9 @@ impl Kafka {
                 }
             }
 
-            // The batch is too large, by our limit or by that of the broker.
+            // The batch exceeds either our limit or the broker's.
             if let [message] = batch {
-                rejected.push(message.rejected("larger than max.message.bytes of the topic"));
+                rejected.push(message.rejected("exceeds the topic's max.message.bytes"));
             } else {
                 let (first, second) = batch.split_at(batch.len() / 2);
                 batches.extend([second, first]);
@@ -181,21 +182,21 @@ impl Kafka {
     }
 }
 
-/// Removes the messages that are at the end of the partition already. The idempotent producer of
-/// Kafka cannot do this, because the next leader is another producer.
+/// Drops messages that are already at the tail of the partition. Kafka's idempotent producer
+/// doesn't help here, because the next leader is a different producer.
 async fn remove_stored(partition: &PartitionClient, messages: &mut Vec<Message>) {
     if messages.is_empty() {
         return;
     }
     match last_values(partition, messages.len()).await {
         Ok(stored) => messages.retain(|message| !stored.contains(message.document.as_bytes())),
-        // Reading fails if the user lacks the permission, or if another producer uses an unknown
-        // compression. All messages are then sent, because a duplicate is better than a loss.
-        Err(error) => tracing::debug!(%error, "failed to read the end of a partition"),
+        // The read fails if the user doesn't have permission or another producer uses an
+        // unsupported codec. Send everything, since duplicates are better than lost alerts.
+        Err(error) => tracing::debug!(%error, "failed to read partition tail"),
     }
 }
 
-/// Reads the values of the last `count` records of a partition.
+/// Reads the values of a partition's last `count` records.
 async fn last_values(partition: &PartitionClient, count: usize) -> Result<HashSet<Vec<u8>>, Error> {
     let end = partition.get_offset(OffsetAt::Latest).await?;
     let mut offset = end

@@ -1,4 +1,4 @@
-//! Against the mock cluster of librdkafka.
+//! Tests against librdkafka's mock cluster.
 
 use std::collections::BTreeMap;
 
@@ -7,17 +7,17 @@ use rskafka::client::partition::UnknownTopicHandling;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpListener;
 
-use crate::testing::{Server, archive, certify, command, free_port, store};
+use crate::testing::{Server, archive, command, free_port, store_examples, write_self_signed_cert};
 
 const PARTITIONS: i32 = 2;
 
-fn start(port: u16, advertised: u16) -> Option<Server> {
+fn start(port: u16, advertised_port: u16) -> Option<Server> {
     if !command("python3")
         .args(["-c", "import confluent_kafka"])
         .output()
         .is_ok_and(|output| output.status.success())
     {
-        tiercel_skip::skip("confluent-kafka is not installed; `make setup` installs it");
+        tiercel_skip::skip("confluent-kafka is not installed; run `make setup`");
         return None;
     }
     let script = concat!(env!("CARGO_MANIFEST_DIR"), "/../../dev/kafka.py");
@@ -27,22 +27,20 @@ fn start(port: u16, advertised: u16) -> Option<Server> {
             script,
             &port.to_string(),
             &PARTITIONS.to_string(),
-            &advertised.to_string(),
+            &advertised_port.to_string(),
         ],
         port,
     )
 }
 
-/// Returns how often each key is in each partition.
-///
-/// It reads the whole topic `falco`, and asserts that the key of each record is the ID of its
-/// alert.
-async fn stored(port: u16) -> BTreeMap<(String, i32), usize> {
+/// Counts the records in the `falco` topic by key and partition. Asserts that each record's key is
+/// its alert ID.
+async fn record_counts(port: u16) -> BTreeMap<(String, i32), usize> {
     let client = ClientBuilder::new(vec![format!("127.0.0.1:{port}")])
         .build()
         .await
         .unwrap();
-    let mut stored = BTreeMap::new();
+    let mut counts = BTreeMap::new();
     for partition in 0..PARTITIONS {
         let client = client
             .partition_client("falco", partition, UnknownTopicHandling::Error)
@@ -63,28 +61,24 @@ async fn stored(port: u16) -> BTreeMap<(String, i32), usize> {
                 let document: serde_json::Value =
                     serde_json::from_slice(&record.record.value.unwrap()).unwrap();
                 assert_eq!(document["tiercel"]["alert_id"], *key);
-                *stored.entry((key, partition)).or_default() += 1;
+                *counts.entry((key, partition)).or_default() += 1;
             }
         }
     }
-    stored
+    counts
 }
 
-/// Tests `kafka` against an emulator (the mock cluster of librdkafka, without SASL).
-///
-/// `store` sends the example alerts with the given numbers. `stored` reads the topic, and counts
-/// the records of each alert. `start` gets the port on which the broker listens and the one that it
-/// advertises, which are the same here.
+/// Tests `kafka` against an emulator (librdkafka's mock cluster, without SASL).
 #[tokio::test]
-async fn repeated_alerts_are_produced_once_with_server() {
+async fn retried_alerts_are_produced_once_with_server() {
     let port = free_port();
     let address = format!("127.0.0.1:{port}");
     let Some(server) = start(port, port) else {
         return;
     };
 
-    // A missing topic is an error after which the alerts are sent again.
-    let error = store(
+    // A missing topic is retryable.
+    let error = store_examples(
         &*archive("kafka", &format!("brokers: ['{address}'], topic: other")),
         [1],
     )
@@ -92,37 +86,40 @@ async fn repeated_alerts_are_produced_once_with_server() {
     .unwrap_err();
     assert!(error.contains("topic `other` does not exist"), "{error}");
 
-    let [archive, of_next_leader] = [(); 2].map(|()| {
+    let [archive, next_leader_archive] = [(); 2].map(|()| {
         archive(
             "kafka",
             &format!("brokers: ['{address}'], compression: gzip"),
         )
     });
 
-    // A batch that needs several requests for each partition is stored twice. Then the next leader
-    // repeats alerts 3,001 to 3,010 in a longer batch. Each alert must be stored once.
+    // Store the same batch twice. It is large enough to need several requests per partition. The
+    // next leader then resends alerts 3,001 to 3,010 in a longer batch. Each alert must be stored
+    // once.
     for _ in 0..2 {
-        store(&*archive, 1..=3_000).await.unwrap();
+        store_examples(&*archive, 1..=3_000).await.unwrap();
     }
-    store(&*archive, 3_001..=3_010).await.unwrap();
-    store(&*of_next_leader, 3_001..=3_050).await.unwrap();
-    let found = stored(port).await;
-    assert_eq!(found.len(), 3_050);
-    assert!(found.values().all(|count| *count == 1));
+    store_examples(&*archive, 3_001..=3_010).await.unwrap();
+    store_examples(&*next_leader_archive, 3_001..=3_050)
+        .await
+        .unwrap();
+    let counts = record_counts(port).await;
+    assert_eq!(counts.len(), 3_050);
+    assert!(counts.values().all(|count| *count == 1));
 
-    // The archive fails while the broker is down, and reconnects to a new, empty broker.
+    // Writes fail while the broker is down. The archive then reconnects to a new, empty broker.
     drop(server);
-    store(&*archive, [1]).await.unwrap_err();
+    store_examples(&*archive, [1]).await.unwrap_err();
     let _server = start(port, port).unwrap();
-    store(&*archive, [1]).await.unwrap();
-    assert_eq!(stored(port).await.len(), 1);
+    store_examples(&*archive, [1]).await.unwrap();
+    assert_eq!(record_counts(port).await.len(), 1);
 }
 
-/// The mock cluster has no TLS, so `socat` adds it.
+/// The mock cluster doesn't support TLS, so `socat` terminates it.
 #[tokio::test]
 async fn connections_to_all_brokers_use_tls_with_server() {
     let directory = tempfile::tempdir().unwrap();
-    certify(directory.path());
+    write_self_signed_cert(directory.path());
     let (port, tls_port) = (free_port(), free_port());
     let Some(_server) = start(port, tls_port) else {
         return;
@@ -137,17 +134,18 @@ async fn connections_to_all_brokers_use_tls_with_server() {
     };
     let options =
         format!("brokers: ['localhost:{tls_port}'], tls: true, ca_file: {directory}/server.crt");
-    store(&*archive("kafka", &options), [1]).await.unwrap();
+    store_examples(&*archive("kafka", &options), [1])
+        .await
+        .unwrap();
 }
 
-/// Plays a broker that rejects the login of one client
+/// Mocks a broker that rejects one client's login
 /// (https://kafka.apache.org/protocol#sasl_handshake). Returns the last request, which contains the
 /// client's first SASL message.
 async fn reject_login(listener: TcpListener) -> Vec<u8> {
     let (mut client, _) = listener.accept().await.unwrap();
 
-    // These are the bodies of the three responses, each of which begins with an error code of two
-    // bytes.
+    // Each response body starts with a two-byte error code.
     let responses: [&[u8]; 3] = [
         // ApiVersions: version 1 of SaslHandshake (17) and version 0 of SaslAuthenticate (36).
         &[
@@ -159,8 +157,8 @@ async fn reject_login(listener: TcpListener) -> Vec<u8> {
         &[0, 58, 255, 255, 0, 0, 0, 0],
     ];
 
-    // Each message begins with its length. A response then repeats the correlation ID of the
-    // request, which follows the API key and the version of two bytes each.
+    // Messages are length-prefixed. A response echoes the request's correlation ID, which follows
+    // the two-byte API key and two-byte version.
     let mut request = Vec::new();
     for response in responses {
         request = vec![0; client.read_u32().await.unwrap() as usize];
@@ -188,13 +186,15 @@ async fn wrong_credentials_are_reported() {
         "brokers: ['127.0.0.1:{port}'], sasl_mechanism: SCRAM-SHA-512, username: tiercel, password_file: {}",
         password_file.path().display()
     );
-    let error = store(&*archive("kafka", &options), [1]).await.unwrap_err();
+    let error = store_examples(&*archive("kafka", &options), [1])
+        .await
+        .unwrap_err();
     assert!(error.contains("SaslAuthenticationFailed"), "{error}");
     assert!(String::from_utf8_lossy(&login.await.unwrap()).contains("n=tiercel,r="));
 }
 
 #[tokio::test]
-async fn token_is_sent_as_in_rfc_7628() {
+async fn sends_token_per_rfc_7628() {
     let directory = tempfile::tempdir().unwrap();
     let oauth = crate::testing::serve_oauth(directory.path());
     let credentials = directory.path().join("credentials");
@@ -209,10 +209,10 @@ async fn token_is_sent_as_in_rfc_7628() {
     );
     let oauth = format!("OAUTHBEARER, oauth2: {oauth}, sasl_extensions: {{logicalCluster: a}}");
 
-    // These are the expected logins with OAuth and with AWS. The token server builds its token from
-    // the grant type, the scope `send` and a serial number. The token for AWS is a signed URL in
-    // Base64, of which only the start, `https://kafka.e`, is constant. In the format of the RFC,
-    // `n,,` is a header without a user name, and the byte 1 separates the parts.
+    // The expected OAuth and AWS logins. The token server builds its token from the grant type, the
+    // `send` scope and a counter. The AWS token is a base64-encoded signed URL, in which only the
+    // `https://kafka.e` prefix is constant. In the RFC's format, `n,,` is a header with no username
+    // and `\x01` is the separator.
     let expected = [
         "n,,\x01logicalCluster=a\x01auth=Bearer client_credentials-send-0\x01\x01",
         "auth=Bearer aHR0cHM6Ly9rYWZrYS5l",
@@ -224,9 +224,11 @@ async fn token_is_sent_as_in_rfc_7628() {
             listener.local_addr().unwrap()
         );
 
-        // The fake broker always rejects the login. Only the message that it has received matters.
+        // The mock broker always rejects the login. Only the message it received matters.
         let login = tokio::spawn(reject_login(listener));
-        let error = store(&*archive("kafka", &options), [1]).await.unwrap_err();
+        let error = store_examples(&*archive("kafka", &options), [1])
+            .await
+            .unwrap_err();
         assert!(error.contains("SaslAuthenticationFailed"), "{error}");
         let message = String::from_utf8_lossy(&login.await.unwrap()).into_owned();
         assert!(message.contains(expected), "{message:?}");

@@ -1,4 +1,4 @@
-//! Options of `mqtt`.
+//! MQTT receiver configuration.
 
 use schemars::JsonSchema;
 use serde::Deserialize;
@@ -9,14 +9,15 @@ use crate::message::Template;
 use crate::options::{BuiltReceiver, Context, Mode, ReceiverConfig};
 use crate::receivers::broker::{BrokerArchive, BrokerOptions};
 
-/// Publishes alerts to a broker for MQTT 5 with QoS 1. Earlier versions do not report rejected
-/// messages. Brokers drop alerts while no client is subscribed, unless it has a persistent session.
+/// Publishes alerts to an MQTT 5 broker with QoS 1. MQTT 5 is required because earlier versions
+/// don't report rejected messages. Brokers drop alerts unless a subscriber is connected or has a
+/// persistent session.
 #[derive(Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct MqttConfig {
-    /// Host and port. Usual ports: 1883, and 8883 with TLS.
+    /// Broker address, as `host:port`. The standard port is 1883, or 8883 with TLS.
     address: String,
-    /// Template for the topic, such as `falco/{{ priority }}/{{ rule }}`. Default: `falco/events`.
+    /// Topic template, such as `falco/{{ priority }}/{{ rule }}`. Default: `falco/events`.
     topic: Option<String>,
 }
 

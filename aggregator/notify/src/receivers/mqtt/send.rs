@@ -1,7 +1,7 @@
-//! Publishes messages and awaits their acks.
+//! Publishes messages and waits for their acks.
 //!
-//! `rumqttc` only encodes and decodes the packets. Its client cannot use a connection that we have
-//! opened, and its own TLS depends on an old `rustls-webpki` with known vulnerabilities.
+//! `rumqttc` is used only as a packet codec. Its client can't use a connection that we opened, and
+//! its TLS support depends on an old `rustls-webpki` with known vulnerabilities.
 
 use std::collections::BTreeSet;
 
@@ -19,32 +19,32 @@ use crate::RejectedAlert;
 use crate::receivers::broker::{Broker, Brokers, IDLE_MAX, Message};
 use crate::receivers::endpoint::Connection;
 
-/// The most messages that wait for their acks at once. Brokers have their own limit, usually 20
-/// (Mosquitto) or more.
+/// Maximum number of messages in flight. Brokers have their own limit, usually 20 (Mosquitto) or
+/// more.
 const UNACKED_MAX: u16 = 100;
 
 /// Longest client ID that all brokers must accept.
 const CLIENT_ID_LENGTH_MAX: usize = 23;
 
-/// The most bytes that header and topic add to the document of a message.
+/// Upper bound on the size of a message's header and topic.
 const OVERHEAD_BYTES: usize = 300;
 
-/// Limit for a packet from the broker, which sends only acks and reasons.
+/// Maximum incoming packet size. The broker sends only acks and reason strings.
 const INCOMING_BYTES_MAX: u32 = 10 * 1024;
 
-/// Publishes to topics.
+/// An MQTT publisher.
 pub(super) struct Mqtt {
     pub(super) brokers: Brokers,
 }
 
-/// A connection that the broker has accepted.
+/// An established broker connection.
 pub(super) struct MqttConnection {
     packets: Packets,
     /// The size of the largest packet that the broker accepts.
     packet_bytes_max: usize,
-    /// The most messages that may wait for their acks at once.
+    /// The negotiated limit on in-flight messages.
     unacked_max: u16,
-    /// The packet IDs of the messages that wait for their acks.
+    /// Packet IDs of the in-flight messages.
     unacked: BTreeSet<u16>,
 }
 
@@ -63,7 +63,7 @@ impl Broker for Mqtt {
 
         let server = &self.brokers.addresses[0];
         let stream = TcpStream::connect((&*server.host, server.port)).await?;
-        MqttConnection::start(server.encrypt(stream).await?, login).await
+        MqttConnection::handshake(server.encrypt(stream).await?, login).await
     }
 
     async fn publish(
@@ -76,7 +76,7 @@ impl Broker for Mqtt {
             if message.document.len() + OVERHEAD_BYTES <= connection.packet_bytes_max {
                 connection.send(message).await?;
             } else {
-                rejected.push(message.rejected("larger than the broker accepts"));
+                rejected.push(message.rejected("exceeds the broker's maximum packet size"));
             }
         }
 
@@ -88,8 +88,8 @@ impl Broker for Mqtt {
 }
 
 impl MqttConnection {
-    /// Logs in on a new connection, and learns the limits of the broker from its answer.
-    async fn start(stream: Box<dyn Connection>, login: Option<Login>) -> anyhow::Result<Self> {
+    /// Logs in on a new connection and reads the broker's limits from the CONNACK.
+    async fn handshake(stream: Box<dyn Connection>, login: Option<Login>) -> anyhow::Result<Self> {
         let codec = Codec {
             max_incoming_size: Some(INCOMING_BYTES_MAX),
             max_outgoing_size: None,
@@ -100,7 +100,7 @@ impl MqttConnection {
         client_id.truncate(CLIENT_ID_LENGTH_MAX);
         let connect = Connect {
             client_id,
-            // We send no pings, so the broker must wait longer than we keep an unused connection.
+            // We don't send pings, so the keepalive must outlast our idle timeout.
             keep_alive: (2 * IDLE_MAX).as_secs().try_into()?,
             clean_start: true,
             properties: None,
@@ -111,11 +111,11 @@ impl MqttConnection {
             .await?;
 
         let Packet::ConnAck(ack) = receive(&mut packets).await? else {
-            bail!("the broker did not answer the login");
+            bail!("expected CONNACK from the broker");
         };
         ensure!(
             ack.code == ConnectReturnCode::Success,
-            "the broker refused the connection: {:?}",
+            "the broker rejected the connection: {:?}",
             ack.code
         );
 
@@ -134,10 +134,10 @@ impl MqttConnection {
         })
     }
 
-    /// Sends a message with QoS 1. First waits for an ack if too many messages have none.
+    /// Sends a message with QoS 1. Waits for an ack first if too many messages are in flight.
     async fn send(&mut self, message: Message) -> anyhow::Result<()> {
         let topic = message.subject;
-        ensure!(valid_topic(&topic), "the topic `{topic}` has a wildcard");
+        ensure!(valid_topic(&topic), "topic `{topic}` contains a wildcard");
 
         let packet_id = loop {
             match (1..=self.unacked_max).find(|id| !self.unacked.contains(id)) {
@@ -152,7 +152,7 @@ impl MqttConnection {
         Ok(self.packets.send(Packet::Publish(publish)).await?)
     }
 
-    /// Waits for the next ack, and fails unless it confirms a message that has none yet.
+    /// Waits for the next ack. Fails unless it confirms an in-flight message.
     async fn receive_ack(&mut self) -> anyhow::Result<()> {
         let ack = loop {
             if let Packet::PubAck(ack) = receive(&mut self.packets).await? {
@@ -162,7 +162,7 @@ impl MqttConnection {
 
         ensure!(
             self.unacked.remove(&ack.pkid),
-            "the broker confirmed an unknown message"
+            "the broker acknowledged an unknown message"
         );
         ensure!(
             matches!(
@@ -176,13 +176,13 @@ impl MqttConnection {
     }
 }
 
-/// Returns the next packet from the broker, or fails if the broker ends the connection.
+/// Returns the next packet, or an error if the broker disconnects.
 async fn receive(packets: &mut Packets) -> anyhow::Result<Packet> {
     let packet = packets.try_next().await?;
     let packet = packet.context("the broker closed the connection")?;
     if let Packet::Disconnect(disconnect) = packet {
         let code = disconnect.reason_code;
-        match disconnect.properties.and_then(|about| about.reason_string) {
+        match disconnect.properties.and_then(|props| props.reason_string) {
             Some(reason) => bail!("the broker closed the connection: {code:?}, {reason:?}"),
             None => bail!("the broker closed the connection: {code:?}"),
         }

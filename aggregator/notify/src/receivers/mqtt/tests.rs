@@ -1,4 +1,4 @@
-//! Against a real broker with TLS.
+//! Tests against a real broker over TLS.
 
 use std::path::Path;
 use std::process::Command;
@@ -8,7 +8,7 @@ use rumqttc::v5::mqttbytes::QoS;
 use rumqttc::v5::mqttbytes::v5::Packet;
 use rumqttc::v5::{AsyncClient, Event, EventLoop, MqttOptions};
 
-use crate::testing::{Server, archive, certify, free_port, store};
+use crate::testing::{Server, archive, free_port, store_examples, write_self_signed_cert};
 
 /// Starts a broker with TLS on `port`, and without TLS on `subscriber_port`.
 fn start(directory: &Path, port: u16, subscriber_port: u16) -> Option<Server> {
@@ -23,7 +23,7 @@ fn start(directory: &Path, port: u16, subscriber_port: u16) -> Option<Server> {
     Server::start("mosquitto", [Path::new("-c"), &config], port)
 }
 
-/// Returns a subscriber to all alerts.
+/// Subscribes to all alerts.
 async fn subscribe(port: u16) -> (AsyncClient, EventLoop) {
     let mut options = MqttOptions::new("subscriber", "127.0.0.1", port);
     options.set_credentials("tiercel", "right");
@@ -53,19 +53,15 @@ async fn receive(events: &mut EventLoop, count: usize) {
 }
 
 /// Tests `mqtt` against a real server (Mosquitto).
-///
-/// The broker has a port with TLS for the archive, and a plain one for the test's subscriber.
-/// `store` sends the example alerts with the given numbers. `receive` waits for the given number of
-/// messages, and checks their topic.
 #[tokio::test]
 async fn alerts_are_acked_by_the_broker_with_server() {
     let directory = tempfile::tempdir().unwrap();
     let (directory, port) = (directory.path(), free_port());
     let subscriber_port = free_port();
-    certify(directory);
+    write_self_signed_cert(directory);
     let users = directory.join("users");
 
-    // The result is ignored: if Mosquitto is not installed, `start` skips the test.
+    // Ignore errors: `start` skips the test if Mosquitto isn't installed.
     drop(
         Command::new("mosquitto_passwd")
             .args(["-b", "-c"])
@@ -77,7 +73,7 @@ async fn alerts_are_acked_by_the_broker_with_server() {
         return;
     };
 
-    // The broker refuses a wrong password.
+    // The broker rejects a wrong password.
     let password_file = directory.join("password");
     std::fs::write(&password_file, "wrong\n").unwrap();
     let options = format!(
@@ -87,20 +83,23 @@ async fn alerts_are_acked_by_the_broker_with_server() {
         password_file.display()
     );
     let archive = archive("mqtt", &options);
-    let error = store(&*archive, [1]).await.unwrap_err();
+    let error = store_examples(&*archive, [1]).await.unwrap_err();
     assert!(error.contains("NotAuthorized"), "{error}");
 
     // With the right password, a subscriber receives all 500 alerts.
     std::fs::write(&password_file, "right\n").unwrap();
     let (_client, mut events) = subscribe(subscriber_port).await;
-    let (stored, ()) = tokio::join!(store(&*archive, 1..=500), receive(&mut events, 500));
-    stored.unwrap();
+    let (result, ()) = tokio::join!(
+        store_examples(&*archive, 1..=500),
+        receive(&mut events, 500)
+    );
+    result.unwrap();
 
-    // The next alert fails while the broker is down, and arrives after its restart.
+    // The next alert fails while the broker is down and is delivered after a restart.
     drop(server);
-    store(&*archive, [501]).await.unwrap_err();
+    store_examples(&*archive, [501]).await.unwrap_err();
     let _server = start(directory, port, subscriber_port).unwrap();
     let (_client, mut events) = subscribe(subscriber_port).await;
-    store(&*archive, [501]).await.unwrap();
+    store_examples(&*archive, [501]).await.unwrap();
     receive(&mut events, 1).await;
 }

@@ -1,4 +1,4 @@
-//! Options of `nats`.
+//! NATS receiver configuration.
 
 use std::path::PathBuf;
 
@@ -11,20 +11,20 @@ use crate::message::Template;
 use crate::options::{BuiltReceiver, Context, Mode, ReceiverConfig};
 use crate::receivers::broker::{BrokerArchive, BrokerOptions};
 
-/// Publishes alerts to a stream of NATS JetStream. The ID of a message is the alert ID, so the
-/// stream stores an alert that is sent again within its `duplicate_window` only once.
+/// Publishes alerts to NATS JetStream. The alert ID is used as the message ID, so the stream
+/// deduplicates retries within its `duplicate_window`.
 #[derive(Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct NatsConfig {
-    /// Hosts and ports of some servers; the others are discovered.
+    /// Seed servers, as `host:port`. The rest are discovered automatically.
     servers: Vec<String>,
-    /// Template for the subject. A stream with this subject must exist. Default:
+    /// Subject template. A stream that matches the subject must already exist. Default:
     /// `falco.{{ priority }}.{{ rule }}`, for example `falco.warning.read_sensitive_file`.
     subject: Option<String>,
-    /// `false` publishes without JetStream: alerts are lost while there is no subscriber. Default:
-    /// true.
+    /// Whether to use JetStream. Without it, alerts are lost while there are no subscribers.
+    /// Default: true.
     jetstream: Option<bool>,
-    /// File with the JWT and the NKey of the user (`.creds`). It is read again for each connection.
+    /// File with the user's JWT and NKey (`.creds`). Reread for each connection.
     credentials_file: Option<PathBuf>,
 }
 
@@ -46,7 +46,7 @@ impl ReceiverConfig for NatsConfig {
         }
         let nats = Nats {
             brokers: options.brokers("servers", &self.servers)?,
-            has_jetstream: self.jetstream.unwrap_or(true),
+            use_jetstream: self.jetstream.unwrap_or(true),
             credentials_file: self.credentials_file,
         };
         Ok(BrokerArchive::build(nats, subject))

@@ -11,10 +11,10 @@ use tokio_rustls::rustls::ClientConfig;
 use crate::RejectedAlert;
 use crate::receivers::broker::{Broker, Brokers, Message};
 
-/// Publishes to subjects.
+/// A NATS publisher.
 pub(super) struct Nats {
     pub(super) brokers: Brokers,
-    pub(super) has_jetstream: bool,
+    pub(super) use_jetstream: bool,
     pub(super) credentials_file: Option<PathBuf>,
 }
 
@@ -26,8 +26,8 @@ impl Broker for Nats {
     }
 
     async fn connect(&self) -> anyhow::Result<Client> {
-        // Reconnects are limited, because we replace the client after an error. Its background task
-        // would otherwise keep reconnecting forever.
+        // Limit reconnects, because we replace the client after an error. Its background task would
+        // otherwise keep reconnecting forever.
         let mut options = ConnectOptions::new()
             .name("tiercel")
             .max_reconnects(1_usize);
@@ -55,8 +55,8 @@ impl Broker for Nats {
         Ok(options.connect(servers).await?)
     }
 
-    /// Publishes messages, and returns the alerts that are too large for the server. With
-    /// `JetStream`, it also waits until the server has acked each message. Plain NATS has no acks.
+    /// Publishes messages and returns the alerts that are too large for the server. With
+    /// `JetStream`, also waits for each ack. Core NATS has no acks.
     async fn publish(
         &self,
         client: &mut Client,
@@ -70,7 +70,7 @@ impl Broker for Nats {
             let publish = PublishMessage::build().message_id(&message.alert_id);
             let publish = publish.payload(message.document.clone().into());
 
-            if self.has_jetstream {
+            if self.use_jetstream {
                 match jetstream
                     .send_publish(message.subject.clone(), publish)
                     .await

@@ -1,11 +1,11 @@
-//! Against a real server with JetStream and TLS.
+//! Tests against a real server with JetStream and TLS.
 
 use std::path::Path;
 
 use async_nats::ConnectOptions;
 use async_nats::jetstream::{self, stream};
 
-use crate::testing::{Server, archive, certify, free_port, store};
+use crate::testing::{Server, archive, free_port, store_examples, write_self_signed_cert};
 
 fn start(directory: &Path, port: u16) -> Option<Server> {
     let directory = directory.display();
@@ -17,14 +17,11 @@ fn start(directory: &Path, port: u16) -> Option<Server> {
 }
 
 /// Tests `nats` against the real server.
-///
-/// `store` sends the example alerts with the given numbers. Each is a warning of the rule "Read
-/// sensitive file", which gives its subject. The server recognizes duplicates by the alert ID.
 #[tokio::test]
 async fn each_alert_is_stored_once_despite_failures_with_server() {
     let directory = tempfile::tempdir().unwrap();
     let (directory, port) = (directory.path(), free_port());
-    certify(directory);
+    write_self_signed_cert(directory);
     let Some(server) = start(directory, port) else {
         return;
     };
@@ -37,16 +34,16 @@ async fn each_alert_is_stored_once_despite_failures_with_server() {
     );
     let archive = archive("nats", &options);
 
-    // The server refuses the wrong password.
-    let error = store(&*archive, [1]).await.unwrap_err();
+    // The server rejects a wrong password.
+    let error = store_examples(&*archive, [1]).await.unwrap_err();
     assert!(error.contains("authorization violation"), "{error}");
 
-    // With the right password, the alert still fails because no stream stores its subject.
+    // With the right password, the alert still fails because no stream matches its subject.
     std::fs::write(&password_file, "right\n").unwrap();
-    let error = store(&*archive, [1]).await.unwrap_err();
+    let error = store_examples(&*archive, [1]).await.unwrap_err();
     assert!(error.contains("no stream found"), "{error}");
 
-    // Once the stream exists, a batch that is sent twice is stored once.
+    // Once the stream exists, it deduplicates retries by alert ID.
     let client = ConnectOptions::new()
         .add_root_certificates(ca_file)
         .require_tls(true);
@@ -59,16 +56,16 @@ async fn each_alert_is_stored_once_despite_failures_with_server() {
     };
     let mut stream = jetstream::new(client).create_stream(config).await.unwrap();
     for _ in 0..2 {
-        store(&*archive, 1..=1_000).await.unwrap();
+        store_examples(&*archive, 1..=1_000).await.unwrap();
     }
     assert_eq!(stream.info().await.unwrap().state.messages, 1_000);
     let message = stream.get_raw_message(1).await.unwrap();
     assert_eq!(&*message.subject, "falco.warning.read_sensitive_file");
 
-    // After a restart of the server, alert 1,000 is still recognized as a duplicate.
+    // Alert 1,000 is still deduplicated after a server restart.
     drop(server);
-    store(&*archive, [1_000, 1_001]).await.unwrap_err();
+    store_examples(&*archive, [1_000, 1_001]).await.unwrap_err();
     let _server = start(directory, port).unwrap();
-    store(&*archive, [1_000, 1_001]).await.unwrap();
+    store_examples(&*archive, [1_000, 1_001]).await.unwrap();
     assert_eq!(stream.info().await.unwrap().state.messages, 1_001);
 }

@@ -1,4 +1,4 @@
-//! Options of `policy_report`.
+//! Policy report receiver configuration.
 
 use std::num::NonZeroUsize;
 use std::path::Path;
@@ -11,16 +11,18 @@ use super::send::Reports;
 use crate::options::{BuiltReceiver, Context, Mode, ReceiverConfig};
 use crate::receivers::batches::BatchReceiver;
 
-const SERVICE_ACCOUNT: &str = "/var/run/secrets/kubernetes.io/serviceaccount";
+const SERVICE_ACCOUNT_DIR: &str = "/var/run/secrets/kubernetes.io/serviceaccount";
 
-/// Keeps the latest alert of each finding in the PolicyReport `falco-policy-report` of its
-/// namespace, or else in the ClusterPolicyReport `falco-cluster-policy-report`
-/// (`wgpolicyk8s.io/v1alpha2`, whose CRDs must be installed). Without `url`, it uses the cluster
-/// and the service account of its pod, which must be allowed to get, create and update both.
+/// Records each finding's latest alert in the `falco-policy-report` PolicyReport in the alert's
+/// namespace, falling back to the `falco-cluster-policy-report` ClusterPolicyReport. The
+/// `wgpolicyk8s.io/v1alpha2` CRDs must be installed. If `url` is not set, the receiver uses the
+/// in-cluster API server and the pod's service account, which needs permission to get, create and
+/// update both resources.
 #[derive(Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct PolicyReportConfig {
-    /// The oldest results of a report are removed beyond this number, or beyond 1 MB. Default: 1000.
+    /// Maximum number of results per report. The oldest results are removed when a report exceeds
+    /// this number or 1 MB. Default: 1000.
     max_results: Option<NonZeroUsize>,
 }
 
@@ -38,9 +40,9 @@ impl ReceiverConfig for PolicyReportConfig {
         if http.url.is_none() && http.url_file.is_none() {
             http.url = Some("https://kubernetes.default.svc".to_owned());
             http.ca_file
-                .get_or_insert_with(|| Path::new(SERVICE_ACCOUNT).join("ca.crt"));
+                .get_or_insert_with(|| Path::new(SERVICE_ACCOUNT_DIR).join("ca.crt"));
             http.bearer_token_file
-                .get_or_insert_with(|| Path::new(SERVICE_ACCOUNT).join("token"));
+                .get_or_insert_with(|| Path::new(SERVICE_ACCOUNT_DIR).join("token"));
         }
 
         let results_max = self.max_results.map_or(1_000, NonZeroUsize::get);

@@ -1,4 +1,4 @@
-//! Reports of the Kubernetes Policy Working Group, which Policy Reporter and other tools show.
+//! Writes Kubernetes Policy Working Group reports for tools such as Policy Reporter.
 
 mod config;
 mod report;

@@ -1,4 +1,4 @@
-//! The content of a report. Names, results and severities are those of falcosidekick.
+//! Builds report contents. Names, results and severities match falcosidekick's.
 
 use serde_json::{Map, Value, json};
 use tiercel_alert::{Alert, Priority};
@@ -6,22 +6,21 @@ use tiercel_alert::{Alert, Priority};
 use crate::message::shorten;
 use crate::receivers::batches::Item;
 
-/// etcd stores objects of up to 1.5 MiB.
+/// etcd limits objects to 1.5 MiB.
 const RESULTS_BYTES_MAX: usize = 1_000_000;
 
-/// Limits for the texts of a result, so that one long command line cannot push all other results
-/// out of the report.
+/// Per-result limits, so that one long command line can't evict every other result.
 const MESSAGE_CHARS_MAX: usize = 2_000;
 const PROPERTY_CHARS_MAX: usize = 256;
 const PROPERTIES_MAX: usize = 50;
 
-/// The property that identifies the finding of a result, so that a later alert can replace that
-/// result.
-const FINGERPRINT: &str = "tiercel.fingerprint";
+/// Identifies a result's finding, so that a later alert can replace the result.
+const FINGERPRINT_PROPERTY: &str = "tiercel.fingerprint";
 
-/// Returns the namespace of an alert, if it is a valid name.
+/// Returns the alert's namespace if it is a valid DNS label.
 pub(super) fn namespace(alert: &Alert) -> Option<String> {
-    let name = text(alert, "k8s.ns.name").or_else(|| text(alert, "ka.target.namespace"))?;
+    let name = truncated_field(alert, "k8s.ns.name")
+        .or_else(|| truncated_field(alert, "ka.target.namespace"))?;
     let is_valid = |part: &str| {
         part.bytes()
             .all(|byte| byte.is_ascii_lowercase() || byte.is_ascii_digit())
@@ -33,41 +32,39 @@ pub(super) fn namespace(alert: &Alert) -> Option<String> {
     is_label.then_some(name)
 }
 
-/// Adds the results of alerts to a report, and counts all results again.
+/// Adds alerts to a report and recomputes its summary.
 pub(super) fn add(report: &mut Value, items: &[&Item], results_max: usize) {
     let mut results = report["results"]
         .as_array_mut()
         .map(std::mem::take)
         .unwrap_or_default();
     for item in items {
-        // An alert replaces the earlier result of the same finding. The `key` of an item is the
-        // fingerprint of its finding.
-        results.retain(|result| result["properties"][FINGERPRINT] != item.key);
+        // Replace any earlier result for the same finding.
+        results.retain(|result| result["properties"][FINGERPRINT_PROPERTY] != item.key);
         results.push(result(item));
     }
 
-    // The newest results are kept, as many as both limits allow.
+    // Keep the newest results that fit within both limits.
     let mut bytes = 0;
     let kept = results.iter().rev().take(results_max).take_while(|result| {
         bytes += stored_size(result);
         bytes <= RESULTS_BYTES_MAX
     });
-    let surplus = results.len() - kept.count();
-    results.drain(..surplus);
+    let excess = results.len() - kept.count();
+    results.drain(..excess);
 
-    // The summary counts the results by their verdict, which is in their key `result`.
     report["summary"] = ["pass", "fail", "warn", "error", "skip"]
         .into_iter()
         .map(|name| {
-            let with_name = results.iter().filter(|result| result["result"] == name);
-            (name, with_name.count())
+            let matching = results.iter().filter(|result| result["result"] == name);
+            (name, matching.count())
         })
         .collect();
     report["results"] = results.into();
 }
 
-/// Returns the size of a result in etcd. The API server escapes some characters, such as `<` to
-/// `\u003c`, which adds up to five bytes to each.
+/// Returns a result's size in etcd. The API server escapes some characters (`<` becomes `\u003c`),
+/// adding up to five bytes each.
 fn stored_size(result: &Value) -> usize {
     let text = result.to_string();
     let escaped = text
@@ -76,7 +73,7 @@ fn stored_size(result: &Value) -> usize {
     text.len() + 5 * escaped
 }
 
-/// Converts an alert to an entry of `results`.
+/// Converts an alert to a `results` entry.
 fn result(item: &Item) -> Value {
     let alert = &*item.alert;
     let (result, severity) = match alert.priority {
@@ -87,15 +84,19 @@ fn result(item: &Item) -> Value {
         Priority::Critical | Priority::Alert | Priority::Emergency => ("fail", "critical"),
     };
 
-    // Output fields with a value become properties. `text` returns the shortened value of a field.
-    let property =
-        |name: &str| Some((shorten(name, PROPERTY_CHARS_MAX), text(alert, name)?.into()));
+    // Non-empty output fields become properties.
+    let property = |name: &str| {
+        Some((
+            shorten(name, PROPERTY_CHARS_MAX),
+            truncated_field(alert, name)?.into(),
+        ))
+    };
     let fields = alert.fields.iter().filter_map(|(name, _)| property(name));
     let mut properties: Map<String, Value> = fields.take(PROPERTIES_MAX).collect();
     properties.insert("hostname".to_owned(), (*alert.hostname).into());
-    properties.insert(FINGERPRINT.to_owned(), item.key.as_str().into());
+    properties.insert(FINGERPRINT_PROPERTY.to_owned(), item.key.as_str().into());
 
-    let pod = text(alert, "k8s.pod.name").zip(namespace(alert));
+    let pod = truncated_field(alert, "k8s.pod.name").zip(namespace(alert));
     let pod =
         pod.map(|(name, namespace)| json!({"apiVersion": "v1", "kind": "Pod", "name": name, "namespace": namespace}));
 
@@ -113,9 +114,9 @@ fn result(item: &Item) -> Value {
     })
 }
 
-fn text(alert: &Alert, field: &str) -> Option<String> {
+fn truncated_field(alert: &Alert, field: &str) -> Option<String> {
     Some(shorten(
-        &alert.field(field)?.texts().join(","),
+        &alert.field(field)?.to_strings().join(","),
         PROPERTY_CHARS_MAX,
     ))
     .filter(|text| !text.is_empty())

@@ -15,8 +15,8 @@ use crate::{Batching, DeliveryError};
 
 const API_VERSION: &str = "wgpolicyk8s.io/v1alpha2";
 
-/// After this time, further namespaces are left to the next attempt. If the attempt timed out
-/// instead, the next one would start again with the first namespace.
+/// After this long, the remaining namespaces are deferred to the next attempt. Letting the attempt
+/// time out would restart it from the first namespace.
 const NAMESPACES_TIMEOUT: Duration = Duration::from_secs(20);
 
 #[derive(Debug)]
@@ -26,9 +26,9 @@ pub(super) struct Reports {
 }
 
 impl Reports {
-    /// Adds alerts to the report of a namespace, or to the report of the cluster for `None`.
+    /// Adds alerts to a namespace's report, or to the cluster report if `namespace` is `None`.
     ///
-    /// Returns false if the namespace does not exist, is being deleted, or has exhausted its quota.
+    /// Returns false if the namespace doesn't exist, is terminating, or has exhausted its quota.
     async fn add(&self, namespace: Option<&str>, items: &[&Item]) -> Result<bool, DeliveryError> {
         let (kind, path, name) = match namespace {
             Some(namespace) => (
@@ -42,15 +42,17 @@ impl Reports {
                 "falco-cluster-policy-report",
             ),
         };
-        let collection_url = self.client.url_below(&format!("apis/{API_VERSION}/{path}"));
+        let collection_url = self
+            .client
+            .endpoint_url(&format!("apis/{API_VERSION}/{path}"));
         let report_url = self
             .client
-            .url_below(&format!("apis/{API_VERSION}/{path}/{name}"));
+            .endpoint_url(&format!("apis/{API_VERSION}/{path}/{name}"));
 
-        // The errors that this function creates itself leave the report unchanged.
+        // The errors constructed below all leave the report unchanged.
         let may_have_arrived = false;
 
-        // An existing report is replaced, and a missing one is created.
+        // Update the report if it exists, or create it otherwise.
         let existing = self.client.send(self.client.get(report_url.clone())).await;
         let (mut report, request) = match existing {
             Ok(response) => {
@@ -58,12 +60,12 @@ impl Reports {
                     .ok()
                     .filter(|report: &Value| report["kind"] == kind);
                 let Some(report) = report else {
-                    let error = anyhow!("{} returned no {kind}", self.target());
+                    let error = anyhow!("{} did not return a {kind}", self.target());
                     return Err(DeliveryError::retryable(may_have_arrived, error));
                 };
                 (report, self.client.request(Method::PUT, report_url))
             }
-            Err(error) if is_missing(&error) => {
+            Err(error) if is_not_found(&error) => {
                 let metadata =
                     json!({"name": name, "labels": {"app.kubernetes.io/managed-by": "tiercel"}});
                 let report = json!({"apiVersion": API_VERSION, "kind": kind, "metadata": metadata});
@@ -79,12 +81,15 @@ impl Reports {
 
         match self.client.send(request).await {
             Ok(_) => Ok(true),
-            Err(error) if namespace.is_some() && (is_missing(&error) || is_closed(&error)) => {
+            Err(error)
+                if namespace.is_some()
+                    && (is_not_found(&error) || namespace_rejects_new_objects(&error)) =>
+            {
                 Ok(false)
             }
-            Err(error) if is_missing(&error) => Err(DeliveryError::retryable(
+            Err(error) if is_not_found(&error) => Err(DeliveryError::retryable(
                 may_have_arrived,
-                anyhow!("{error}; install the CRDs of {API_VERSION}"),
+                anyhow!("{error}; install the CRDs for {API_VERSION}"),
             )),
             // This includes a conflict with another writer.
             Err(error) => Err(retryable(error)),
@@ -92,12 +97,11 @@ impl Reports {
     }
 }
 
-fn is_missing(error: &RequestError) -> bool {
+fn is_not_found(error: &RequestError) -> bool {
     error.status.is_some_and(|status| status == 404)
 }
 
-/// Whether the API server rejects new objects in a namespace.
-fn is_closed(error: &RequestError) -> bool {
+fn namespace_rejects_new_objects(error: &RequestError) -> bool {
     ["unable to create new content", "exceeded quota"]
         .iter()
         .any(|reason| error.to_string().contains(reason))
@@ -110,8 +114,7 @@ impl Service for Reports {
         self.client.target()
     }
 
-    /// Alerts wait for further ones, because each write of a report puts up to a megabyte into
-    /// etcd.
+    /// Delays alerts to batch them, because each report update writes up to a megabyte to etcd.
     fn batching(&self) -> Batching {
         Batching {
             interval: Duration::from_secs(10),
@@ -119,8 +122,8 @@ impl Service for Reports {
         }
     }
 
-    /// Adds the items to the reports of their namespaces. Returns the items for which the time has
-    /// not sufficed, so that they are sent again.
+    /// Adds each item to its namespace's report. Items left over when time runs out are returned as
+    /// retryable.
     fn send<'a>(
         &'a self,
         items: &'a [Item],
@@ -135,7 +138,7 @@ impl Service for Reports {
                     .push(index);
             }
 
-            // Alerts without a usable namespace go to the report of the cluster.
+            // Alerts without a usable namespace go to the cluster report.
             let mut for_cluster_report = by_namespace.remove(&None).unwrap_or_default();
             let mut deferred = Vec::new();
             for (namespace, indexes) in by_namespace {
@@ -155,7 +158,7 @@ impl Service for Reports {
                 self.add(None, &select(items, &for_cluster_report)).await?;
             }
 
-            let reason = "the API server is too slow for the reports of so many namespaces";
+            let reason = "the API server is too slow to update reports in this many namespaces";
             Ok(deferred
                 .into_iter()
                 .map(|index| ItemError {

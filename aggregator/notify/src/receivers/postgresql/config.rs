@@ -1,4 +1,4 @@
-//! Options of `postgresql`.
+//! PostgreSQL receiver configuration.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -12,23 +12,23 @@ use super::send::PostgresqlArchive;
 use crate::options::{BuiltReceiver, Context, Mode, ReceiverConfig};
 use crate::receivers::endpoint::Endpoint;
 
-/// Stores alerts in a table of PostgreSQL 9.5 or later.
+/// Stores alerts in a PostgreSQL table. Requires PostgreSQL 9.5 or later.
 #[derive(Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct PostgresqlConfig {
-    /// Host and port.
+    /// Server address, as `host:port`.
     address: String,
-    /// User name.
+    /// Username.
     user: String,
-    /// File that contains the password. It is read again for each connection.
+    /// File that contains the password. Reread for each connection.
     password_file: Option<PathBuf>,
-    /// Database. Default: `falco`.
+    /// Database name. Default: `falco`.
     database: Option<String>,
-    /// Table, such as `alerts` or `security.alerts`; it is created if it does not exist. The time
-    /// is part of its primary key, so that it can be a hypertable of TimescaleDB. Default:
+    /// Table name, such as `alerts` or `security.alerts`. The table is created if it doesn't exist.
+    /// Its primary key includes the timestamp, so it can be a TimescaleDB hypertable. Default:
     /// `falco_alerts`.
     table: Option<String>,
-    /// Whether connections use TLS. Default: false.
+    /// Whether to use TLS. Default: false.
     #[serde(default)]
     tls: bool,
 }
@@ -44,7 +44,7 @@ impl ReceiverConfig for PostgresqlConfig {
             read_secret(path).map_err(|error| OptionError::new("password_file", error))?;
         }
 
-        // The names of schema and table are quoted as identifiers of SQL.
+        // Quote the schema and table names as SQL identifiers.
         let table = self.table.as_deref().unwrap_or("falco_alerts");
         let parts = table
             .split('.')

@@ -1,4 +1,4 @@
-//! Stores alerts in a table of PostgreSQL.
+//! Stores alerts in a PostgreSQL table.
 
 mod config;
 mod send;

@@ -1,4 +1,4 @@
-//! Inserts batches with one statement.
+//! Inserts each batch with a single statement.
 
 use std::fmt;
 use std::path::PathBuf;
@@ -19,13 +19,13 @@ use tokio_postgres::{Client, Config, NoTls};
 use crate::receivers::endpoint::Endpoint;
 use crate::{Archive, DeliveryError, Receiver, RejectedAlert};
 
-/// Time limit of a batch, with a new connection.
+/// Timeout for a batch, including connection setup.
 const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The `SSLRequest` message: its length and its code (PostgreSQL documentation, "Message Formats").
 const SSL_REQUEST: [u8; 8] = [0, 0, 0, 8, 4, 210, 22, 47];
 
-/// Class of the errors that are caused by the values of an alert.
+/// The SQLSTATE class for errors caused by an alert's values.
 const DATA_EXCEPTION: &str = "22";
 
 /// Inserts alerts into a table.
@@ -35,9 +35,9 @@ pub(super) struct PostgresqlArchive {
     pub(super) user: String,
     pub(super) password_file: Option<PathBuf>,
     pub(super) database: String,
-    /// The name of the table, quoted for SQL.
+    /// The quoted table name.
     pub(super) table: String,
-    /// The connection of the last successful batch.
+    /// The connection from the last successful batch.
     pub(super) client: Mutex<Option<Client>>,
 }
 
@@ -63,14 +63,13 @@ impl PostgresqlArchive {
             .connect_raw(stream, NoTls)
             .await?;
 
-        // This task ends when the client is dropped. The client reports the errors of the
-        // connection.
+        // The task exits when the client is dropped. Connection errors surface through the client.
         tokio::spawn(connection);
         Ok(client)
     }
 
     async fn insert(&self, client: &Client, alerts: &str) -> Result<(), tokio_postgres::Error> {
-        // The columns before `alert_id` are those of falcosidekick.
+        // The columns before `alert_id` match falcosidekick's.
         let statement = format!(
             "INSERT INTO {} (time, rule, priority, source, output, tags, hostname, alert_id, alert)
             SELECT (alert->>'time')::timestamptz, alert->>'rule', alert->>'priority', alert->>'source', alert->>'output',
@@ -97,11 +96,11 @@ impl PostgresqlArchive {
         client.batch_execute(&statement).await
     }
 
-    /// Inserts alerts, which the server gets as one JSON array. The connection is kept only after a
-    /// success, so every failure leads to a new one.
+    /// Inserts alerts, passing them as one JSON array. The connection is put back only on success,
+    /// so any failure forces a reconnect.
     async fn store(&self, alerts: &[ArchiveAlert]) -> anyhow::Result<()> {
-        let kept = self.client.lock().take();
-        let client = match kept.filter(|client| !client.is_closed()) {
+        let cached = self.client.lock().take();
+        let client = match cached.filter(|client| !client.is_closed()) {
             Some(client) => client,
             None => self.connect().await?,
         };
@@ -113,15 +112,15 @@ impl PostgresqlArchive {
         let alerts = format!("[{}]", alerts.join(","));
 
         match self.insert(&client, &alerts).await {
-            // The table is created only after an insert has failed, because a user without the
-            // privilege to create tables can still insert into an existing one.
+            // Create the table only after an insert fails, because a user without the CREATE
+            // privilege can still insert into an existing table.
             Err(error) if error.code() == Some(&SqlState::UNDEFINED_TABLE) => {
                 self.create_table(&client)
                     .await
                     .with_context(|| format!("failed to create table {}", self.table))?;
                 self.insert(&client, &alerts).await?;
             }
-            inserted => inserted?,
+            result => result?,
         }
 
         *self.client.lock() = Some(client);
@@ -131,16 +130,17 @@ impl PostgresqlArchive {
 
 async fn request_tls(stream: &mut TcpStream) -> anyhow::Result<()> {
     stream.write_all(&SSL_REQUEST).await?;
-    // Only one byte is read. Anything after it is not encrypted, and could be from an attacker.
+    // Read exactly one byte. Anything after it is unencrypted and could have been injected by an
+    // attacker.
     match stream.read_u8().await? {
         b'S' => Ok(()),
         _ => bail!("the server does not support TLS"),
     }
 }
 
-/// Replaces NUL in a JSON document: PostgreSQL cannot store it.
+/// Replaces NUL characters in a JSON document, since PostgreSQL can't store them.
 fn without_nul(document: &str) -> String {
-    // The text is split at escaped backslashes, so that `\\u0000` is not taken for a NUL.
+    // Split on escaped backslashes so that `\\u0000` isn't mistaken for a NUL.
     let parts = document
         .split(r"\\")
         .map(|part| part.replace(r"\u0000", "\u{fffd}"));
@@ -172,8 +172,8 @@ impl Archive for PostgresqlArchive {
         alerts: &'a [ArchiveAlert],
     ) -> BoxFuture<'a, Result<Vec<RejectedAlert>, DeliveryError>> {
         Box::pin(async {
-            let stored = self.store(alerts).await;
-            stored.map(|()| Vec::new()).map_err(|error| {
+            let result = self.store(alerts).await;
+            result.map(|()| Vec::new()).map_err(|error| {
                 let code = error
                     .downcast_ref::<tokio_postgres::Error>()
                     .and_then(|error| error.code());

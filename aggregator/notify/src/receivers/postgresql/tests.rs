@@ -1,4 +1,4 @@
-//! Against a real server.
+//! Tests against a real PostgreSQL server.
 
 use std::fs;
 use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
@@ -9,34 +9,34 @@ use std::sync::Arc;
 use tiercel_alert::{Alert, FieldValue};
 
 use crate::examples;
-use crate::testing::{Server, archive, certify, free_port, store};
+use crate::testing::{Server, archive, free_port, store_examples, write_self_signed_cert};
 
-/// A database cluster, whose superuser is `tiercel`.
+/// A database cluster with `tiercel` as the superuser.
 struct Cluster {
-    /// Debian has the programs outside `PATH`.
-    programs: PathBuf,
+    /// Debian installs the binaries outside `PATH`.
+    bin_dir: PathBuf,
     directory: tempfile::TempDir,
     port: u16,
 }
 
 impl Cluster {
-    /// Initializes a database directory with the newest installed PostgreSQL, for the user
-    /// `tiercel` with the password `right`. Returns `None` if PostgreSQL is not installed.
+    /// Initializes a data directory using the newest installed PostgreSQL. The superuser password
+    /// is `right`. Returns `None` if PostgreSQL is not installed.
     fn create() -> Option<Self> {
         let versions = fs::read_dir("/usr/lib/postgresql")
             .into_iter()
             .flatten()
             .flatten();
-        let Some(programs) = versions.map(|version| version.path().join("bin")).max() else {
-            tiercel_skip::skip("postgresql is not installed; `make setup` installs it");
+        let Some(bin_dir) = versions.map(|version| version.path().join("bin")).max() else {
+            tiercel_skip::skip("postgresql is not installed; run `make setup`");
             return None;
         };
         let cluster = Self {
-            programs,
+            bin_dir,
             directory: tempfile::tempdir().unwrap(),
             port: free_port(),
         };
-        certify(cluster.path());
+        write_self_signed_cert(cluster.path());
         // The server rejects a key that others can read.
         let private = fs::Permissions::from_mode(0o600);
         fs::set_permissions(cluster.path().join("server.key"), private).unwrap();
@@ -54,11 +54,10 @@ impl Cluster {
         );
         let password = format!("--pwfile={}", password.display());
 
-        // `command` returns a program and its first arguments, because root has to switch the user.
-        let initdb = cluster.command("initdb");
+        let initdb = cluster.command_line("initdb");
         let arguments: Vec<&str> = initdb[1..]
             .iter()
-            .map(|it| &**it)
+            .map(|arg| &**arg)
             .chain(options.split(' '))
             .chain([&*password])
             .collect();
@@ -70,12 +69,12 @@ impl Cluster {
         self.directory.path()
     }
 
-    /// Returns the command line for a PostgreSQL program. If the test runs as root, the command
-    /// switches to the user `postgres`, because the server refuses to run as root.
-    fn command(&self, program: &str) -> Vec<String> {
+    /// Returns the command line for a PostgreSQL binary. The server refuses to run as root, so the
+    /// command switches to the `postgres` user if necessary.
+    fn command_line(&self, program: &str) -> Vec<String> {
         let user = "setpriv --reuid=postgres --regid=postgres --clear-groups";
         let user = user.split(' ').filter(|_| is_root()).map(str::to_owned);
-        user.chain([self.programs.join(program).display().to_string()])
+        user.chain([self.bin_dir.join(program).display().to_string()])
             .collect()
     }
 
@@ -109,27 +108,27 @@ impl Cluster {
              -c ssl_key_file={path}/server.key -c log_min_messages=fatal",
             self.port
         );
-        let command = self.command("postgres");
+        let command = self.command_line("postgres");
         let arguments = command[1..]
             .iter()
-            .map(|it| &**it)
+            .map(|arg| &**arg)
             .chain(options.split_whitespace());
         let server = Server::start(&command[0], arguments, self.port).unwrap();
         // Wait with `pg_isready`, because the server accepts connections before it accepts queries.
-        let mut is_ready = Command::new(self.programs.join("pg_isready"));
-        is_ready.args(["-q", "-h", "localhost", "-p", &self.port.to_string()]);
-        while !is_ready.status().unwrap().success() {
+        let mut pg_isready = Command::new(self.bin_dir.join("pg_isready"));
+        pg_isready.args(["-q", "-h", "localhost", "-p", &self.port.to_string()]);
+        while !pg_isready.status().unwrap().success() {
             std::thread::sleep(std::time::Duration::from_millis(50));
         }
         server
     }
 
     fn stop(&self, server: Server) {
-        let pg_ctl = self.command("pg_ctl");
+        let pg_ctl = self.command_line("pg_ctl");
         let data = self.path().join("data").display().to_string();
         let arguments: Vec<&str> = pg_ctl[1..]
             .iter()
-            .map(|it| &**it)
+            .map(|arg| &**arg)
             .chain(["stop", "-m", "fast", "-D", &data])
             .collect();
         self.run(&pg_ctl[0], &arguments);
@@ -148,23 +147,24 @@ async fn each_alert_is_inserted_once_despite_failures_with_server() {
         return;
     };
     let server = cluster.start();
-    let password_file = cluster.path().join("given");
+    let password_file = cluster.path().join("client-password");
     fs::write(&password_file, "wrong\n").unwrap();
     let (port, path) = (cluster.port, cluster.path().display());
-    let options =
-        format!("address: 'localhost:{port}', database: postgres, password_file: {path}/given");
+    let options = format!(
+        "address: 'localhost:{port}', database: postgres, password_file: {path}/client-password"
+    );
     let encrypted = archive(
         "postgresql",
         &format!("{options}, user: tiercel, tls: true, ca_file: {path}/server.crt"),
     );
     let mut alerts = [examples::archived(1), examples::archived(2)];
 
-    // The server refuses the wrong password.
-    let error = store(&*encrypted, 1..=2).await.unwrap_err();
+    // The server rejects a wrong password.
+    let error = store_examples(&*encrypted, 1..=2).await.unwrap_err();
     assert!(error.contains("password authentication failed"), "{error}");
 
-    // With the right password, a repeated batch gives one row for each alert. PostgreSQL cannot
-    // store NUL, so that character must be replaced.
+    // With the right password, sending the batch twice yields one row per alert. PostgreSQL can't
+    // store NUL, so it must be replaced.
     let fields = vec![("fd.name".into(), FieldValue::Text("a\0b".into()))];
     alerts[1].alert = Arc::new(Alert {
         fields,
@@ -175,8 +175,7 @@ async fn each_alert_is_inserted_once_despite_failures_with_server() {
         assert_eq!(encrypted.store(&alerts).await.unwrap(), []);
     }
 
-    // `query` prints each row with `|` between its columns. The two rows differ only after
-    // `common`: in the number at the end of the alert ID, and in the file name.
+    // The two rows differ only in the alert ID's sequence number and the filename.
     let columns =
         "time AT TIME ZONE 'UTC', rule, priority, source, output, tags, hostname, alert_id";
     let file_name = "alert->'output_fields'->>'fd.name'";
@@ -189,21 +188,21 @@ async fn each_alert_is_inserted_once_despite_failures_with_server() {
         format!("{common}1|/etc/shadow\n{common}2|a\u{fffd}b\n")
     );
 
-    // A user who may only insert can use the existing table.
+    // A user with only the INSERT privilege can use the existing table.
     cluster
         .query("CREATE ROLE writer LOGIN PASSWORD 'right'; GRANT INSERT ON falco_alerts TO writer");
-    let plain = archive("postgresql", &format!("{options}, user: writer"));
-    store(&*plain, [3]).await.unwrap();
+    let plaintext = archive("postgresql", &format!("{options}, user: writer"));
+    store_examples(&*plaintext, [3]).await.unwrap();
 
-    // Both archives fail while the server is down. Afterwards both store alert 4, which adds one
-    // row.
+    // Both archives fail while the server is down. After the restart, both store alert 4, which
+    // adds only one row.
     cluster.stop(server);
-    for archive in [&encrypted, &plain] {
-        store(&**archive, [4]).await.unwrap_err();
+    for archive in [&encrypted, &plaintext] {
+        store_examples(&**archive, [4]).await.unwrap_err();
     }
     let _server = cluster.start();
-    for archive in [&encrypted, &plain] {
-        store(&**archive, [4]).await.unwrap();
+    for archive in [&encrypted, &plaintext] {
+        store_examples(&**archive, [4]).await.unwrap();
     }
     assert_eq!(cluster.query("SELECT count(*) FROM falco_alerts"), "4\n");
 }

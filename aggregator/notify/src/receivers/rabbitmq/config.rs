@@ -1,4 +1,4 @@
-//! Options of `rabbitmq`.
+//! RabbitMQ receiver configuration.
 
 use schemars::JsonSchema;
 use serde::Deserialize;
@@ -9,22 +9,22 @@ use crate::message::Template;
 use crate::options::{BuiltReceiver, Context, Mode, ReceiverConfig};
 use crate::receivers::broker::{BrokerArchive, BrokerOptions};
 
-/// Publishes alerts to RabbitMQ or another broker for AMQP 0-9-1, as persistent messages with
-/// publisher confirms. The `message_id` is the alert ID, by which consumers recognise duplicates.
+/// Publishes alerts to RabbitMQ or another AMQP 0-9-1 broker, as persistent messages with publisher
+/// confirms. The `message_id` is the alert ID, which lets consumers detect duplicates.
 #[derive(Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct RabbitmqConfig {
-    /// Host and port. Usual ports: 5672, and 5671 with TLS.
+    /// Broker address, as `host:port`. The standard port is 5672, or 5671 with TLS.
     address: String,
     /// Virtual host. Default: `/`.
     vhost: Option<String>,
-    /// Exchange. Default: the default exchange, which sends messages to the queue with the name
+    /// Exchange name. Default: the default exchange, which routes messages to the queue named by
     /// `routing_key`.
     exchange: Option<String>,
-    /// Template for the routing key, such as `falco.{{ priority }}.{{ rule }}`. Default: `falco`.
+    /// Routing key template, such as `falco.{{ priority }}.{{ rule }}`. Default: `falco`.
     routing_key: Option<String>,
-    /// Whether alerts that no queue receives are sent again until a queue is bound. `false` drops
-    /// them. Default: true.
+    /// Whether to retry unroutable alerts until a queue is bound. If false, they are dropped.
+    /// Default: true.
     mandatory: Option<bool>,
 }
 
@@ -48,7 +48,7 @@ impl ReceiverConfig for RabbitmqConfig {
     }
 }
 
-/// Checks the limit of AMQP for names, which the client library does not check.
+/// Enforces the AMQP name length limit, which the client library doesn't check.
 fn short_string(key: &'static str, value: String) -> Result<String, OptionError> {
     if value.len() > 255 {
         let reason = "expected at most 255 bytes".to_owned();

@@ -1,4 +1,4 @@
-//! Publishes alerts to an exchange of RabbitMQ.
+//! Publishes alerts to a RabbitMQ exchange.
 
 mod config;
 mod send;

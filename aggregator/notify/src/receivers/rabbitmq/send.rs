@@ -1,4 +1,4 @@
-//! Publishes messages and awaits their confirms.
+//! Publishes messages and waits for publisher confirms.
 
 use std::collections::BTreeSet;
 
@@ -27,18 +27,18 @@ pub(super) struct RabbitmqConnection {
     /// The connection must stay open for as long as the channel is used.
     connection: Connection,
     channel: Channel,
-    /// The responses of the broker: at most two for each message of a batch.
+    /// Broker responses, at most two per message.
     responses: mpsc::Receiver<Response>,
-    /// The number of messages published on this channel. Confirms refer to messages by this count.
+    /// The number of messages published on this channel, which is also the latest delivery tag.
     published: u64,
 }
 
-/// What the broker sends about published messages.
+/// A broker response to published messages.
 enum Response {
     Confirmed {
-        number: u64,
+        delivery_tag: u64,
         /// Whether all earlier messages are confirmed too.
-        with_earlier: bool,
+        multiple: bool,
     },
     Failed(String),
 }
@@ -68,15 +68,15 @@ impl Broker for Rabbitmq {
             ));
         }
 
-        // RabbitMQ closes a connection with wrong credentials without a reason.
+        // On bad credentials, RabbitMQ closes the connection without giving a reason.
         let hint = "failed to open the connection; if it was closed, check username, password_file and vhost";
         let connection = Connection::open(&arguments).await.context(hint)?;
 
         let channel = connection.open_channel(None).await?;
         let (sender, responses) = mpsc::channel(RESPONSES_MAX);
-        channel.register_callback(Responses(sender)).await?;
+        channel.register_callback(ResponseForwarder(sender)).await?;
 
-        // From now on, the broker confirms each message that is published on this channel.
+        // Enable publisher confirms.
         channel
             .confirm_select(ConfirmSelectArguments::default())
             .await?;
@@ -89,9 +89,8 @@ impl Broker for Rabbitmq {
         })
     }
 
-    /// Publishes messages, and waits until the broker has confirmed all of them. The broker refers
-    /// to a message by its number on the channel, which `published` counts. No single alert is
-    /// rejected: any failure fails the whole batch.
+    /// Publishes messages and waits for all confirms. Any failure fails the whole batch, so no
+    /// alert is rejected individually.
     async fn publish(
         &self,
         connection: &mut RabbitmqConnection,
@@ -136,17 +135,17 @@ impl Broker for Rabbitmq {
             };
             match response {
                 Some(Response::Confirmed {
-                    number,
-                    with_earlier: false,
+                    delivery_tag,
+                    multiple: false,
                 }) => {
-                    unconfirmed.remove(&number);
+                    unconfirmed.remove(&delivery_tag);
                 }
                 Some(Response::Confirmed {
-                    number,
-                    with_earlier: true,
+                    delivery_tag,
+                    multiple: true,
                 }) => {
-                    // Only the messages after `number` remain unconfirmed.
-                    unconfirmed = unconfirmed.split_off(&(number + 1));
+                    // Only messages after `delivery_tag` remain unconfirmed.
+                    unconfirmed = unconfirmed.split_off(&(delivery_tag + 1));
                 }
                 Some(Response::Failed(reason)) => bail!(reason),
                 None => bail!("the connection was closed"),
@@ -156,22 +155,21 @@ impl Broker for Rabbitmq {
     }
 }
 
-/// Limit for unread responses. A whole batch is published before any response is read, and each of
-/// its alerts can cause two.
+/// Response channel capacity. A whole batch is published before any response is read, and each
+/// alert can produce two responses.
 const RESPONSES_MAX: usize = 2_048;
 
-/// Forwards the responses of the broker.
-struct Responses(mpsc::Sender<Response>);
+struct ResponseForwarder(mpsc::Sender<Response>);
 
-impl Responses {
+impl ResponseForwarder {
     async fn forward(&self, response: Response) {
-        // Sending fails only if the batch has already failed and nobody reads the responses.
+        // This fails only if the batch has already failed and the channel is closed.
         drop(self.0.send(response).await);
     }
 }
 
 #[async_trait]
-impl ChannelCallback for Responses {
+impl ChannelCallback for ResponseForwarder {
     async fn close(
         &mut self,
         _: &Channel,
@@ -194,17 +192,15 @@ impl ChannelCallback for Responses {
 
     async fn publish_ack(&mut self, _: &Channel, ack: Ack) {
         self.forward(Response::Confirmed {
-            number: ack.delivery_tag(),
-            with_earlier: ack.mutiple(),
+            delivery_tag: ack.delivery_tag(),
+            multiple: ack.mutiple(),
         })
         .await;
     }
 
     async fn publish_nack(&mut self, _: &Channel, _: Nack) {
-        self.forward(Response::Failed(
-            "the broker did not accept a message".to_owned(),
-        ))
-        .await;
+        self.forward(Response::Failed("the broker rejected a message".to_owned()))
+            .await;
     }
 
     async fn publish_return(
@@ -215,7 +211,7 @@ impl ChannelCallback for Responses {
         _: Vec<u8>,
     ) {
         self.forward(Response::Failed(format!(
-            "no queue receives a message: {returned}"
+            "message was not routed to any queue: {returned}"
         )))
         .await;
     }

@@ -1,14 +1,14 @@
-//! Against a real broker.
+//! Tests against a real RabbitMQ broker.
 
 use std::path::Path;
 
 use amqprs::channel::{BasicGetArguments, Channel, QueueDeclareArguments};
 use amqprs::connection::{Connection, OpenConnectionArguments};
 
-use crate::testing::{Server, archive, free_port, store};
+use crate::testing::{Server, archive, free_port, store_examples};
 
-/// The server is started directly, because Debian's wrapper in `PATH` switches to another user.
-const PROGRAM: &str = "/usr/lib/rabbitmq/bin/rabbitmq-server";
+/// The server itself. Debian's wrapper on `PATH` would switch to another user.
+const SERVER_PATH: &str = "/usr/lib/rabbitmq/bin/rabbitmq-server";
 
 fn start(directory: &Path, port: u16, epmd_port: u16) -> Option<Server> {
     let (directory, dist_port) = (directory.display(), free_port());
@@ -19,7 +19,11 @@ fn start(directory: &Path, port: u16, epmd_port: u16) -> Option<Server> {
          RABBITMQ_ENABLED_PLUGINS_FILE={directory}/plugins RABBITMQ_CONFIG_FILE={directory}/rabbitmq
          RUNNING_UNDER_SYSTEMD=1"
     );
-    Server::start("env", environment.split_whitespace().chain([PROGRAM]), port)
+    Server::start(
+        "env",
+        environment.split_whitespace().chain([SERVER_PATH]),
+        port,
+    )
 }
 
 async fn open_channel(port: u16) -> (Connection, Channel) {
@@ -36,13 +40,10 @@ async fn open_channel(port: u16) -> (Connection, Channel) {
 }
 
 /// Tests `rabbitmq` against the real server.
-///
-/// `store` sends the example alerts with the given numbers. The ID of each message is the alert ID,
-/// which ends with that number.
 #[tokio::test]
 async fn alerts_are_confirmed_by_the_broker_with_server() {
-    if !Path::new(PROGRAM).exists() {
-        tiercel_skip::skip("rabbitmq-server is not installed; `make setup` installs it");
+    if !Path::new(SERVER_PATH).exists() {
+        tiercel_skip::skip("rabbitmq-server is not installed; run `make setup`");
         return;
     }
     let directory = tempfile::tempdir().unwrap();
@@ -55,38 +56,40 @@ async fn alerts_are_confirmed_by_the_broker_with_server() {
     );
     let archive = archive("rabbitmq", &options);
 
-    // The broker does not run yet.
-    store(&*archive, [1]).await.unwrap_err();
+    // The broker isn't running yet.
+    store_examples(&*archive, [1]).await.unwrap_err();
 
-    // RabbitMQ needs the port mapper of Erlang, `epmd`.
+    // RabbitMQ needs the Erlang port mapper, `epmd`.
     let epmd_options = ["-port", &epmd_port.to_string(), "-address", "127.0.0.1"];
     let _epmd = Server::start("epmd", epmd_options, epmd_port).unwrap();
     let server = start(directory, port, epmd_port).unwrap();
 
-    // The test connects before the archive does, because the broker is slow to answer its first
-    // connection and the archive has a time limit.
+    // Warm up the broker. Its first connection is slow, and the archive could time out.
     let (_connection, channel) = open_channel(port).await;
 
-    // The alert fails with the wrong password, and then because no queue exists.
-    let error = store(&*archive, [1]).await.unwrap_err();
+    // Delivery fails first because the password is wrong, then because there is no queue.
+    let error = store_examples(&*archive, [1]).await.unwrap_err();
     assert!(error.contains("check username, password_file"), "{error}");
     std::fs::write(&password_file, "guest").unwrap();
-    let error = store(&*archive, [1]).await.unwrap_err();
-    assert!(error.contains("no queue receives a message"), "{error}");
+    let error = store_examples(&*archive, [1]).await.unwrap_err();
+    assert!(
+        error.contains("message was not routed to any queue"),
+        "{error}"
+    );
 
     // With a queue, 1,000 alerts are confirmed. The next alert fails while the broker is down.
     channel
         .queue_declare(QueueDeclareArguments::durable_client_named("falco"))
         .await
         .unwrap();
-    store(&*archive, 1..=1_000).await.unwrap();
+    store_examples(&*archive, 1..=1_000).await.unwrap();
     drop(server);
-    store(&*archive, [1_001]).await.unwrap_err();
+    store_examples(&*archive, [1_001]).await.unwrap_err();
 
     // After a restart, the queue has all confirmed alerts in order.
     let _server = start(directory, port, epmd_port).unwrap();
     let (_connection, channel) = open_channel(port).await;
-    store(&*archive, [1_001]).await.unwrap();
+    store_examples(&*archive, [1_001]).await.unwrap();
     for sequence in 1..=1_001 {
         let message = channel
             .basic_get(BasicGetArguments::new("falco").no_ack(true).finish())

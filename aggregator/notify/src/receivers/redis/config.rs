@@ -1,4 +1,4 @@
-//! Options of `redis`.
+//! Redis receiver configuration.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -14,23 +14,23 @@ use crate::receivers::endpoint::Endpoint;
 /// A stream with this many alerts takes about 200 MB.
 const MAX_LENGTH_DEFAULT: u64 = 100_000;
 
-/// Adds alerts to a stream of Redis 5 or later, or Valkey.
+/// Adds alerts to a stream in Redis 5+ or Valkey.
 #[derive(Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct RedisConfig {
-    /// Host and port.
+    /// Server address, as `host:port`.
     address: String,
-    /// User name. Default: `default`.
+    /// Username. Default: `default`.
     username: Option<String>,
-    /// File that contains the password. It is read again for each connection.
+    /// File that contains the password. Reread for each connection.
     password_file: Option<PathBuf>,
-    /// Number of the database. Default: 0.
+    /// Database number. Default: 0.
     database: Option<u32>,
-    /// Key of the stream. Default: `falco`.
+    /// Stream key. Default: `falco`.
     key: Option<String>,
-    /// Number of alerts in the stream; older ones are removed. Default: 100000.
+    /// Number of alerts to keep in the stream. Older alerts are trimmed. Default: 100000.
     max_length: Option<u64>,
-    /// Whether connections use TLS. Default: false.
+    /// Whether to use TLS. Default: false.
     #[serde(default)]
     tls: bool,
 }

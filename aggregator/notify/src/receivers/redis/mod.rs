@@ -1,4 +1,4 @@
-//! Adds alerts to a stream of Redis.
+//! Adds alerts to a Redis stream.
 
 mod config;
 mod send;

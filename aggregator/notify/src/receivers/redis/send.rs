@@ -1,4 +1,4 @@
-//! Sends batches to a script, which adds each alert once.
+//! Adds batches to the stream through a Lua script that deduplicates alerts.
 
 use std::fmt;
 use std::path::PathBuf;
@@ -14,22 +14,22 @@ use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, Buf
 use crate::receivers::endpoint::{Connection, Endpoint};
 use crate::{Archive, DeliveryError, Receiver, RejectedAlert};
 
-/// Time limit of a batch, with a new connection.
+/// Timeout for a batch, including connection setup.
 const TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Limit for the response to a command: a state or an error.
+/// Maximum response size. Responses contain only a status or an error.
 const RESPONSE_BYTES_MAX: u64 = 4096;
 
 /// The Lua script that adds each alert to the stream once.
 ///
-/// Streams do not detect duplicates, but only the last batch can be sent again, completely or in
-/// part. So its IDs are kept in a set beside the stream, until a batch has only new IDs.
+/// Streams don't deduplicate, but only the last batch can be retried, in whole or in part. Its IDs
+/// are kept in a separate set, which is cleared when a batch has only new IDs.
 const ADD_ALERTS: &str = "
-local is_repeated = false
+local is_retry = false
 for i = 2, #ARGV, 2 do
-  if redis.call('SISMEMBER', KEYS[2], ARGV[i]) == 1 then is_repeated = true break end
+  if redis.call('SISMEMBER', KEYS[2], ARGV[i]) == 1 then is_retry = true break end
 end
-if not is_repeated then redis.call('DEL', KEYS[2]) end
+if not is_retry then redis.call('DEL', KEYS[2]) end
 for i = 2, #ARGV, 2 do
   if redis.call('SISMEMBER', KEYS[2], ARGV[i]) == 0 then
     redis.call('XADD', KEYS[1], 'MAXLEN', '~', ARGV[1], '*', 'alert_id', ARGV[i], 'alert', ARGV[i + 1])
@@ -46,7 +46,7 @@ pub(super) struct RedisArchive {
     pub(super) database: u32,
     pub(super) key: String,
     pub(super) max_length: u64,
-    /// The connection of the last successful batch.
+    /// The connection from the last successful batch.
     pub(super) connection: Mutex<Option<RedisConnection>>,
 }
 
@@ -59,7 +59,7 @@ impl RedisArchive {
 
         if let Some(path) = &self.password_file {
             let password = read_secret(path)?;
-            // The default user is not named, because Redis 5 accepts only a password.
+            // Omit the default username, because Redis 5 accepts only a password.
             let command = if self.username == "default" {
                 vec!["AUTH", &password]
             } else {
@@ -72,10 +72,10 @@ impl RedisArchive {
         Ok(connection)
     }
 
-    /// Adds alerts to the stream with the script [`ADD_ALERTS`], which skips repeated alerts.
+    /// Adds alerts to the stream with [`ADD_ALERTS`], which skips duplicates.
     async fn add(&self, alerts: &[ArchiveAlert]) -> anyhow::Result<()> {
-        let kept = self.connection.lock().take();
-        let mut connection = match kept {
+        let cached = self.connection.lock().take();
+        let mut connection = match cached {
             Some(connection) => connection,
             None => self.connect().await?,
         };
@@ -84,12 +84,11 @@ impl RedisArchive {
             .iter()
             .flat_map(|alert| [alert.alert_id.to_string(), alert.to_json()]);
         let documents: Vec<String> = documents.collect();
-        // `ids_key` names the set with the IDs of the last batch. In a Redis cluster, the braces
-        // place this set on the same node as the stream.
+        // In Redis Cluster, the hash tag puts the ID set on the same node as the stream.
         let ids_key = format!("{{{}}}:last_batch", self.key);
         let max_length = self.max_length.to_string();
 
-        // The script gets two keys, the maximum length, and then the ID and JSON of each alert.
+        // The script takes two keys, the maximum length, and then each alert's ID and JSON.
         let mut command = vec!["EVAL", ADD_ALERTS, "2", &self.key, &ids_key, &max_length];
         command.extend(documents.iter().map(String::as_str));
         send(&mut connection, &command).await?;
@@ -99,7 +98,7 @@ impl RedisArchive {
     }
 }
 
-/// Sends a command and reads the response, which is one line for the commands here.
+/// Sends a command and reads the response. All the commands we use have single-line responses.
 async fn send(connection: &mut RedisConnection, command: &[&str]) -> anyhow::Result<()> {
     let arguments = command
         .iter()
@@ -145,11 +144,11 @@ impl Archive for RedisArchive {
         alerts: &'a [ArchiveAlert],
     ) -> BoxFuture<'a, Result<Vec<RejectedAlert>, DeliveryError>> {
         Box::pin(async {
-            let added = self
+            let result = self
                 .add(alerts)
                 .await
                 .with_context(|| format!("failed to add alerts to {}", self.target()));
-            added
+            result
                 .map(|()| Vec::new())
                 .map_err(|error| DeliveryError::retryable(true, error))
         })

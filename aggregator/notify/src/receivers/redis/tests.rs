@@ -1,4 +1,4 @@
-//! Against a real server.
+//! Tests against a real Redis server.
 
 use std::path::Path;
 use std::process::Command;
@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use tiercel_proto::AlertId;
 
-use crate::testing::{Server, archive, certify, free_port, store};
+use crate::testing::{Server, archive, free_port, store_examples, write_self_signed_cert};
 
 fn start(directory: &Path, port: u16) -> Option<Server> {
     let options = format!(
@@ -41,7 +41,7 @@ fn redis_cli(directory: &Path, port: u16, command: &[&str]) -> String {
 }
 
 /// Returns the sequence numbers of the alerts in the stream.
-fn stored(directory: &Path, port: u16) -> Vec<String> {
+fn stored_sequences(directory: &Path, port: u16) -> Vec<String> {
     redis_cli(directory, port, &["XRANGE", "falco", "-", "+"])
         .lines()
         .filter_map(|line| line.parse::<AlertId>().ok())
@@ -50,40 +50,40 @@ fn stored(directory: &Path, port: u16) -> Vec<String> {
 }
 
 /// Tests `redis` against the real server.
-///
-/// `store` sends the example alerts with the given numbers. `stored` returns the numbers of all
-/// alerts in the stream, where each must appear once.
 #[tokio::test]
 async fn each_alert_is_added_once_despite_failures_with_server() {
     let directory = tempfile::tempdir().unwrap();
     let (directory, port) = (directory.path(), free_port());
-    certify(directory);
+    write_self_signed_cert(directory);
     let Some(server) = start(directory, port) else {
         return;
     };
     let password_file = directory.join("password");
     std::fs::write(&password_file, "wrong\n").unwrap();
-    let (shown, password_file_shown) = (directory.display(), password_file.display());
+    let (dir, password_path) = (directory.display(), password_file.display());
     let options = format!(
-        "address: 'localhost:{port}', tls: true, ca_file: {shown}/server.crt, password_file: {password_file_shown}"
+        "address: 'localhost:{port}', tls: true, ca_file: {dir}/server.crt, password_file: {password_path}"
     );
     let archive = archive("redis", &options);
 
-    // The server refuses the wrong password.
-    let error = store(&*archive, [1]).await.unwrap_err();
+    // The server rejects a wrong password.
+    let error = store_examples(&*archive, [1]).await.unwrap_err();
     assert!(error.contains("WRONGPASS"), "{error}");
 
-    // With the right password, batches repeat earlier alerts completely or in part.
+    // With the right password, send batches that fully or partly overlap earlier ones.
     std::fs::write(&password_file, "right\n").unwrap();
     for batch in [1..=3, 1..=3, 1..=1, 2..=4, 4..=5] {
-        store(&*archive, batch).await.unwrap();
+        store_examples(&*archive, batch).await.unwrap();
     }
 
-    // Repeated alerts are still recognized after a restart of the server.
+    // Deduplication survives a server restart.
     drop(server);
-    store(&*archive, 4..=6).await.unwrap_err();
+    store_examples(&*archive, 4..=6).await.unwrap_err();
     let _server = start(directory, port).unwrap();
-    store(&*archive, 4..=6).await.unwrap();
-    store(&*archive, [7]).await.unwrap();
-    assert_eq!(stored(directory, port), ["1", "2", "3", "4", "5", "6", "7"]);
+    store_examples(&*archive, 4..=6).await.unwrap();
+    store_examples(&*archive, [7]).await.unwrap();
+    assert_eq!(
+        stored_sequences(directory, port),
+        ["1", "2", "3", "4", "5", "6", "7"]
+    );
 }

@@ -1,4 +1,4 @@
-//! Options of `smtp`.
+//! SMTP receiver configuration.
 
 use std::path::PathBuf;
 
@@ -15,40 +15,40 @@ use crate::options::{BuiltReceiver, Context, ReceiverConfig};
 use crate::receivers::endpoint::Endpoint;
 use crate::receivers::oauth::OAuthOptions;
 
-/// The port where TLS starts without STARTTLS (RFC 8314).
+/// The implicit TLS port (RFC 8314).
 const SUBMISSIONS_PORT: u16 = 465;
 
-/// Sends mail.
+/// Sends notifications by email.
 #[derive(Debug, Default, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct SmtpConfig {
-    /// Host and port of the mail server.
+    /// Mail server address, as `host:port`.
     pub(super) smarthost: String,
-    /// Sender, for example `Tiercel <tiercel@example.org>`.
+    /// Sender address, such as `Tiercel <tiercel@example.org>`.
     pub(super) from: String,
-    /// Recipients. All of them get the same mail.
+    /// Recipient addresses. All recipients get the same email.
     pub(super) to: Vec<String>,
-    /// Host name with which Tiercel greets the server; some relays accept only known names.
-    /// Default: its IP address.
+    /// Hostname to send in the EHLO command. Some relays accept only known names. Default: the
+    /// local IP address.
     pub(super) hello: Option<String>,
-    /// User name, if the server requires authentication.
+    /// Username, if the server requires authentication.
     pub(super) auth_username: Option<String>,
-    /// File that contains the password. It is read again for each connection.
+    /// File that contains the password. Reread for each connection.
     pub(super) auth_password_file: Option<PathBuf>,
-    /// Logs in with XOAUTH2 instead of a password, as Microsoft 365 requires: `token_url`,
-    /// `client_id`, `client_secret_file`, and optionally `scopes`, `refresh_token_file` and
-    /// `ca_file`.
+    /// OAuth 2.0 client for XOAUTH2 authentication, which Microsoft 365 requires instead of a
+    /// password: `token_url`, `client_id`, `client_secret_file`, and optionally `scopes`,
+    /// `refresh_token_file` and `ca_file`.
     pub(super) oauth2: Option<OAuthOptions>,
-    /// How connections are encrypted. Default: `implicit` for port 465, `starttls` for other ports.
+    /// TLS mode. Default: `implicit` for port 465, `starttls` for other ports.
     pub(super) tls: Option<Encryption>,
-    /// Template for the subject. Default: priority, rule and host, which are the same for all
-    /// notifications of a finding, so that mail programs show them as one conversation.
+    /// Subject template. Default: the priority, rule and host. These are the same in every
+    /// notification for a finding, so email clients thread them together.
     pub(super) subject: Option<String>,
 }
 
 impl ReceiverConfig for SmtpConfig {
     const KIND: &'static str = "smtp";
-    const IS_FOR_PEOPLE: bool = true;
+    const IS_HUMAN_FACING: bool = true;
     const EXAMPLE: &'static str = "smarthost: smtp.example.org:587\nfrom: Tiercel <tiercel@example.org>\nto: [security@example.org]\nauth_username: tiercel\nauth_password_file: /etc/tiercel/secrets/smtp-password";
     type Shared = TlsOptions;
 
@@ -60,11 +60,10 @@ impl ReceiverConfig for SmtpConfig {
 }
 
 impl SmtpConfig {
-    /// Validates the options and builds the receiver. `self.tls` is the kind of encryption, and the
-    /// parameter `tls` has the certificates for it.
+    /// Validates the options and builds the receiver.
     pub(super) fn notifier(
         self,
-        tls: &TlsOptions,
+        tls_options: &TlsOptions,
         external_url: Option<&str>,
     ) -> Result<SmtpNotifier, OptionError> {
         let server = Endpoint::parse("smarthost", &self.smarthost)?;
@@ -74,13 +73,13 @@ impl SmtpConfig {
             Encryption::Starttls
         };
         let encryption = self.tls.unwrap_or(default);
-        let server = server.with_tls(tls, encryption != Encryption::None)?;
+        let server = server.with_tls(tls_options, encryption != Encryption::None)?;
 
         let credentials = credentials(self.auth_username, self.auth_password_file, self.oauth2)?;
         if credentials.is_some() && encryption == Encryption::None {
             return Err(OptionError {
                 key: "tls",
-                reason: "a password requires `starttls` or `implicit`".to_owned(),
+                reason: "authentication requires `starttls` or `implicit`".to_owned(),
             });
         }
 
@@ -89,7 +88,7 @@ impl SmtpConfig {
         }) {
             return Err(OptionError {
                 key: "hello",
-                reason: "expected a host name".to_owned(),
+                reason: "expected a hostname".to_owned(),
             });
         }
         if self.to.is_empty() {
@@ -108,8 +107,10 @@ impl SmtpConfig {
                 .map(|address| parse_mailbox("to", address))
                 .collect::<Result<_, _>>()?,
             subject: Template::text(subject).map_err(|error| OptionError::new("subject", error))?,
-            text: Template::text(include_str!("mail.txt")).expect("a test renders this template"),
-            html: Template::html(include_str!("mail.html")).expect("a test renders this template"),
+            text: Template::text(include_str!("mail.txt"))
+                .expect("built-in template should be valid"),
+            html: Template::html(include_str!("mail.html"))
+                .expect("built-in template should be valid"),
             external_url: external_url.map(str::to_owned),
         };
 
@@ -124,8 +125,8 @@ impl SmtpConfig {
     }
 }
 
-/// Returns how to log in: with a user name and either a password file or OAuth, or not at all. The
-/// password file is only checked here, and is read again for each login.
+/// Validates the authentication options: either none, or a username with a password file or OAuth.
+/// The password file is checked here and reread for each login.
 fn credentials(
     username: Option<String>,
     password_file: Option<PathBuf>,
@@ -148,7 +149,7 @@ fn credentials(
             let secret = Secret::Token(oauth.source()?.into());
             Ok(Some(Credentials { username, secret }))
         }
-        (_, Some(_), Some(_)) => Err(error("oauth2", "`auth_password_file` is set too")),
+        (_, Some(_), Some(_)) => Err(error("oauth2", "cannot be used with `auth_password_file`")),
         (Some(_), None, None) => Err(error(
             "auth_username",
             "requires `auth_password_file` or `oauth2`",
@@ -158,8 +159,8 @@ fn credentials(
     }
 }
 
-/// Parses an address, which must be ASCII. Other characters need the extension SMTPUTF8, which many
-/// servers do not support.
+/// Parses an ASCII address. Non-ASCII addresses need the SMTPUTF8 extension, which many servers
+/// don't support.
 fn parse_mailbox(key: &'static str, text: &str) -> Result<Mailbox, OptionError> {
     let mailbox = text
         .parse::<Mailbox>()

@@ -1,4 +1,4 @@
-//! The mail of a notification.
+//! Renders a notification as an email.
 
 use lettre::message::header::{HeaderName, HeaderValue};
 use lettre::message::{Mailbox, MultiPart, SinglePart};
@@ -7,14 +7,13 @@ use uuid::Uuid;
 
 use crate::message::{Message, Template};
 
-/// The default subject omits the number of alerts, so that it is the same in all mails about a
-/// finding.
+/// Omits the alert count, so that every email about a finding has the same subject.
 pub(super) const DEFAULT_SUBJECT: &str = "{{ subject }}";
 
-/// The limit for a subject. The name of a rule can have any length, and mail programs show less.
+/// Rule names can be arbitrarily long, and email clients display less than this anyway.
 const SUBJECT_CHARS_MAX: usize = 200;
 
-/// What is the same in all mails, and how the rest is rendered.
+/// The addresses and templates used for every email.
 #[derive(Debug)]
 pub(super) struct MailTemplates {
     pub(super) from: Mailbox,
@@ -26,9 +25,8 @@ pub(super) struct MailTemplates {
 }
 
 impl MailTemplates {
-    /// Renders the mail. All attempts have the same `Message-ID`. All mails about one finding or
-    /// group reply to the same invented message ID, so that mail programs show them as one
-    /// conversation.
+    /// Renders the email. The `Message-ID` is stable across attempts. Every email about a finding
+    /// or group replies to the same synthetic message ID, so that clients thread them together.
     pub(super) fn render(&self, notification: &Notification) -> lettre::Message {
         let message = Message::new(notification, self.external_url.as_deref());
         let subject = self
@@ -46,13 +44,13 @@ impl MailTemplates {
         }
 
         let id = |id: Uuid| format!("<{id}@{}>", self.from.email.domain());
-        let conversation = id(Uuid::new_v5(&Uuid::NAMESPACE_OID, message.key.as_bytes()));
+        let thread_id = id(Uuid::new_v5(&Uuid::NAMESPACE_OID, message.key.as_bytes()));
         let mail = lettre::Message::builder()
             .from(self.from.clone())
-            .subject(one_line(&subject))
+            .subject(sanitize_subject(&subject))
             .message_id(Some(id(notification.key)))
-            .in_reply_to(conversation.clone())
-            .references(conversation)
+            .in_reply_to(thread_id.clone())
+            .references(thread_id)
             // Prevents automatic replies (RFC 3834).
             .raw_header(HeaderValue::new(
                 HeaderName::new_from_ascii_str("Auto-Submitted"),
@@ -64,13 +62,13 @@ impl MailTemplates {
             .iter()
             .fold(mail, |mail, recipient| mail.to(recipient.clone()));
         mail.multipart(body)
-            .expect("a mail with sender and recipients is complete")
+            .expect("sender and recipients are always set")
     }
 }
 
-/// Makes a subject of one line. Whoever triggers an alert chooses its text, and could otherwise add
-/// headers with control characters.
-fn one_line(text: &str) -> String {
+/// Collapses a subject to one line. Alert text is attacker-controlled, so control characters would
+/// allow header injection.
+fn sanitize_subject(text: &str) -> String {
     let printable = text.replace(char::is_control, " ");
     printable
         .split_whitespace()

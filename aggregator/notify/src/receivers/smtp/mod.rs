@@ -1,4 +1,4 @@
-//! Sends each notification as one mail, in text and HTML.
+//! Sends each notification as an email with plain text and HTML parts.
 
 mod config;
 mod mail;

@@ -1,4 +1,4 @@
-//! Sends a mail once.
+//! Makes a single attempt to deliver an email.
 
 use std::io;
 use std::time::Duration;
@@ -18,11 +18,11 @@ use crate::message::{Template, Warning};
 use crate::receivers::endpoint::{Connection, Endpoint};
 use crate::{DeliveryError, Notifier, Receiver};
 
-/// Time limit until the server accepts the recipients. Up to then the mail has certainly not
-/// arrived; after a later timeout that is unknown.
+/// Timeout for everything before the message body. If it expires, the email definitely wasn't
+/// delivered. If the attempt times out any later, the outcome is unknown.
 const PREPARE_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Time limit of an attempt. Some servers check the content before they reply.
+/// Timeout for a whole attempt. Some servers scan the content before replying.
 const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// How connections are encrypted.
@@ -30,15 +30,15 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 #[serde(rename_all = "snake_case")]
 #[schemars(inline)]
 pub(crate) enum Encryption {
-    /// With STARTTLS. Nothing is sent if the server does not support it.
+    /// Upgrade the connection with STARTTLS. Nothing is sent if the server doesn't support it.
     Starttls,
-    /// From the first byte.
+    /// Use TLS from the start of the connection.
     Implicit,
-    /// Not at all.
+    /// Don't use TLS.
     None,
 }
 
-/// Sends mail through one server. Each mail has its own connection.
+/// Sends email through one server, opening a new connection for each message.
 #[derive(Debug)]
 pub(super) struct SmtpNotifier {
     pub(super) server: Endpoint,
@@ -46,7 +46,7 @@ pub(super) struct SmtpNotifier {
     pub(super) encryption: Encryption,
     pub(super) credentials: Option<Credentials>,
     pub(super) templates: MailTemplates,
-    /// The last rejection of a recipient.
+    /// The most recent recipient rejection.
     pub(super) warning: Warning,
 }
 
@@ -76,8 +76,7 @@ impl SmtpNotifier {
         &self,
         envelope: &Envelope,
     ) -> Result<Session<Box<dyn Connection>>, DeliveryError> {
-        // The content is sent only after these commands, so no failure here can have delivered the
-        // mail.
+        // The body hasn't been sent yet, so the email can't have been delivered.
         let may_have_arrived = false;
         let mut session = self
             .connect()
@@ -86,45 +85,45 @@ impl SmtpNotifier {
 
         let sender = envelope.from().map(ToString::to_string).unwrap_or_default();
         let reply = session.command(&format!("MAIL FROM:<{sender}>")).await;
-        check(reply, may_have_arrived, &format!("sender {sender}"))?;
+        check_reply(reply, may_have_arrived, &format!("sender {sender}"))?;
 
-        // One recipient that does not exist, or whose mailbox is full, must not prevent the mail to
-        // the others.
+        // One unknown recipient or full mailbox must not block delivery to the others.
         let mut rejected = Vec::new();
         for recipient in envelope.to() {
             let reply = session.command(&format!("RCPT TO:<{recipient}>")).await;
-            rejected
-                .extend(check(reply, may_have_arrived, &format!("recipient {recipient}")).err());
+            rejected.extend(
+                check_reply(reply, may_have_arrived, &format!("recipient {recipient}")).err(),
+            );
         }
 
-        // If all recipients are rejected, the mail is retried if any of the rejections is
-        // temporary.
+        // When every recipient is rejected, retry if any rejection is temporary.
         if rejected.len() == envelope.to().len() {
             let is_retryable =
                 |error: &DeliveryError| matches!(error, DeliveryError::Retryable { .. });
-            let decisive = rejected.iter().position(is_retryable).unwrap_or_default();
-            return Err(rejected.swap_remove(decisive));
+            let index = rejected.iter().position(is_retryable).unwrap_or_default();
+            return Err(rejected.swap_remove(index));
         }
 
-        check(session.command("DATA").await, may_have_arrived, "DATA")?;
+        check_reply(session.command("DATA").await, may_have_arrived, "DATA")?;
         for error in rejected {
-            warn!(server = %self.server, %error, "mail is sent to the other recipients");
-            self.warning.set(format!("not all got a mail: {error}"));
+            warn!(server = %self.server, %error, "recipient rejected; sending to the remaining recipients");
+            self.warning
+                .set(format!("some recipients did not get the email: {error}"));
         }
         Ok(session)
     }
 }
 
-/// Converts a negative or missing reply to an error. `subject` names what the command was about.
-fn check(
+/// Converts a negative or missing reply to an error that includes `description`.
+fn check_reply(
     reply: io::Result<Reply>,
     may_have_arrived: bool,
-    subject: &str,
+    description: &str,
 ) -> Result<(), DeliveryError> {
     match reply {
         Ok(reply) if reply.is_positive() => Ok(()),
         Ok(reply) => {
-            let source = anyhow!("the server rejected {subject}: {reply}");
+            let source = anyhow!("the server rejected {description}: {reply}");
             Err(if reply.is_permanent() {
                 DeliveryError::Permanent { source }
             } else {
@@ -133,7 +132,7 @@ fn check(
         }
         Err(error) => Err(DeliveryError::retryable(
             may_have_arrived,
-            anyhow!(error).context(format!("no reply to {subject}")),
+            anyhow!(error).context(format!("no reply to {description}")),
         )),
     }
 }
@@ -164,8 +163,12 @@ impl Notifier for SmtpNotifier {
                 ))
             })?;
 
-            check(session.content(&mail.formatted()).await, true, "mail")?;
-            // The server has accepted the mail, so a failure of `QUIT` does not matter.
+            check_reply(
+                session.send_message(&mail.formatted()).await,
+                true,
+                "the message",
+            )?;
+            // The server already accepted the email, so ignore `QUIT` errors.
             drop(session.quit().await);
             Ok(None)
         })

@@ -1,8 +1,10 @@
-"""A mail server for tests: server.py FOLDER PORT TLS
+"""Usage: server.py DIRECTORY PORT starttls|implicit|none
 
-Writes each mail to FOLDER. TLS is `starttls`, `implicit` or `none`. Recipients `reject` and `defer` get 550 and 451, and
-a mail with the text TOO LARGE gets 552. With TLS, FOLDER has server.crt and server.key, and the user is tiercel with the password
-secret.
+A test SMTP server that writes each message to DIRECTORY. It replies 550 to the `reject` recipient,
+451 to the `defer` recipient, and 552 to any message that contains TOO LARGE.
+
+With TLS, DIRECTORY must contain server.crt and server.key, and clients must log in as `tiercel`
+with the password `secret`.
 """
 import asyncio
 import itertools
@@ -12,7 +14,7 @@ import sys
 
 from aiosmtpd.smtp import SMTP, AuthResult
 
-folder, port, tls = pathlib.Path(sys.argv[1]), int(sys.argv[2]), sys.argv[3]
+directory, port, tls = pathlib.Path(sys.argv[1]), int(sys.argv[2]), sys.argv[3]
 numbers = itertools.count()
 
 
@@ -26,7 +28,7 @@ class Handler:
 
     async def auth_XOAUTH2(self, server, arguments):
         response = await server.challenge_auth("")
-        (folder / "xoauth2").write_bytes(response)
+        (directory / "xoauth2").write_bytes(response)
         if b"expired" in response:
             await server.challenge_auth('{"status": "400"}')
         return AuthResult(success=b"expired" not in response, handled=False)
@@ -34,7 +36,7 @@ class Handler:
     async def handle_DATA(self, server, session, envelope):
         if b"TOO LARGE" in envelope.content:
             return "552 5.3.4 message too large"
-        path = folder / f"{next(numbers)}.eml"
+        path = directory / f"{next(numbers)}.eml"
         path.with_suffix(".hello").write_text(session.host_name)
         path.with_suffix(".part").write_bytes(" ".join(envelope.rcpt_tos).encode() + b"\r\n" + envelope.content)
         path.with_suffix(".part").rename(path)
@@ -50,12 +52,12 @@ async def main():
     context = None
     if tls != "none":
         context = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH)
-        context.load_cert_chain(folder / "server.crt", folder / "server.key")
+        context.load_cert_chain(directory / "server.crt", directory / "server.key")
     options = {"authenticator": authenticate, "auth_required": tls != "none"}
     if tls == "starttls":
         options |= {"tls_context": context, "require_starttls": True}
     elif tls == "implicit":
-        # The connection is encrypted, which the library sees only for STARTTLS.
+        # aiosmtpd doesn't recognize a connection as encrypted unless it used STARTTLS.
         options |= {"auth_require_tls": False}
     loop = asyncio.get_running_loop()
     server = await loop.create_server(

@@ -1,6 +1,6 @@
-//! The commands of SMTP (RFC 5321). The client library builds the mail, but it verifies
-//! certificates in another way than our other receivers, and does not say whether a mail may have
-//! arrived.
+//! A minimal SMTP client (RFC 5321). We use `lettre` only to build messages, because its transport
+//! verifies certificates differently from our other receivers and doesn't report whether a failed
+//! email may have arrived.
 
 use std::fmt;
 use std::fs;
@@ -15,10 +15,11 @@ use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufStream};
 use crate::receivers::endpoint::Connection;
 use crate::receivers::oauth::OAuthTokenSource;
 
-/// Largest reply. RFC 5321 limits a line to 512 bytes, and servers announce about 15 extensions.
+/// Maximum reply size. RFC 5321 limits a line to 512 bytes, and servers advertise about 15
+/// extensions.
 const REPLY_BYTES_MAX: u64 = 16 * 1024;
 
-/// How to log in.
+/// SMTP AUTH credentials.
 #[derive(Debug)]
 pub(super) struct Credentials {
     pub(super) username: String,
@@ -57,12 +58,12 @@ impl<S: Connection> Session<S> {
         let mut session = Self {
             stream: BufStream::new(stream),
         };
-        session.read_reply().await?.require_ok("connection")?;
+        session.read_reply().await?.require_ok("the connection")?;
         Ok(session)
     }
 
-    /// Sends STARTTLS and returns the stream for the handshake. Whatever else the server has sent
-    /// without encryption is discarded.
+    /// Sends STARTTLS and returns the stream for the handshake. Any buffered plaintext from the
+    /// server is discarded.
     pub(super) async fn starttls(mut self, hello: &str) -> anyhow::Result<S> {
         self.command(hello).await?.require_ok("EHLO")?;
         self.command("STARTTLS").await?.require_ok("STARTTLS")?;
@@ -76,7 +77,7 @@ impl<S: Connection> Session<S> {
         }
     }
 
-    /// Introduces the client and authenticates it.
+    /// Sends EHLO, then authenticates if there are credentials.
     pub(super) async fn log_in(
         &mut self,
         hello: &str,
@@ -93,7 +94,7 @@ impl<S: Connection> Session<S> {
             }
         };
 
-        // PLAIN is used unless the server offers only LOGIN. Keywords of SMTP can have any case.
+        // Use PLAIN unless the server offers only LOGIN. SMTP keywords are case-insensitive.
         let mechanisms = extensions
             .lines
             .iter()
@@ -109,7 +110,7 @@ impl<S: Connection> Session<S> {
             self.command("AUTH LOGIN").await?.require_ok("AUTH LOGIN")?;
             self.command(&STANDARD.encode(username))
                 .await?
-                .require_ok("user name")?;
+                .require_ok("the username")?;
             self.command(&STANDARD.encode(password)).await?
         } else {
             self.command(&format!(
@@ -118,13 +119,13 @@ impl<S: Connection> Session<S> {
             ))
             .await?
         };
-        reply.require_ok("user name or password").map(drop)
+        reply.require_ok("the username or password").map(drop)
     }
 
     /// Logs in with XOAUTH2: https://developers.google.com/workspace/gmail/imap/xoauth2-protocol
     async fn log_in_with_token(&mut self, username: &str, token: &str) -> anyhow::Result<()> {
         let response = STANDARD.encode(format!("user={username}\x01auth=Bearer {token}\x01\x01"));
-        // The token is sent on its own line, because it is longer than a command may be.
+        // Send the token on its own line, because it exceeds the command length limit.
         self.command("AUTH XOAUTH2")
             .await?
             .require_ok("AUTH XOAUTH2")?;
@@ -133,7 +134,7 @@ impl<S: Connection> Session<S> {
         if reply.code == 334 {
             reply = self.command("").await?;
         }
-        reply.require_ok("user name or token").map(drop)
+        reply.require_ok("the username or token").map(drop)
     }
 
     pub(super) async fn command(&mut self, command: &str) -> io::Result<Reply> {
@@ -144,15 +145,15 @@ impl<S: Connection> Session<S> {
         self.read_reply().await
     }
 
-    /// Sends the mail after `DATA`.
-    pub(super) async fn content(&mut self, mail: &[u8]) -> io::Result<Reply> {
+    /// Sends the dot-stuffed message after `DATA`.
+    pub(super) async fn send_message(&mut self, mail: &[u8]) -> io::Result<Reply> {
         for line in mail.split_inclusive(|byte| *byte == b'\n') {
             if line.starts_with(b".") {
                 self.stream.write_all(b".").await?;
             }
             self.stream.write_all(line).await?;
         }
-        // The mail ends with a line break, so the dot that ends it is on a line of its own.
+        // The message ends with a newline, so the terminating dot is on its own line.
         self.command(".").await
     }
 
@@ -162,7 +163,7 @@ impl<S: Connection> Session<S> {
         self.stream.flush().await
     }
 
-    /// Reads one reply of the server, which can have several lines.
+    /// Reads one reply, which may span multiple lines.
     async fn read_reply(&mut self) -> io::Result<Reply> {
         let mut input = (&mut self.stream).take(REPLY_BYTES_MAX);
         let mut lines = Vec::new();
@@ -171,15 +172,15 @@ impl<S: Connection> Session<S> {
             input.read_until(b'\n', &mut line).await?;
             if !line.ends_with(b"\n") {
                 let reason = if input.limit() == 0 {
-                    "the reply of the server is too long"
+                    "the server's reply is too long"
                 } else {
                     "the server closed the connection"
                 };
                 return Err(io::Error::new(io::ErrorKind::UnexpectedEof, reason));
             }
 
-            // A line is a code of three digits, then `-` if further lines follow or else a space,
-            // and then a text.
+            // Each line is a three-digit code, a separator (`-` if more lines follow, otherwise a
+            // space) and text.
             let line = String::from_utf8_lossy(&line);
             let parts = line
                 .trim_end()
@@ -188,7 +189,7 @@ impl<S: Connection> Session<S> {
             let Some((code, text)) = parts else {
                 return Err(io::Error::new(
                     io::ErrorKind::InvalidData,
-                    "the server does not use SMTP",
+                    "the server sent an invalid SMTP reply",
                 ));
             };
 
@@ -201,20 +202,23 @@ impl<S: Connection> Session<S> {
 }
 
 impl Reply {
-    /// Whether the server accepted the command, or asks for its next part.
+    /// Whether the server accepted the command or is waiting for more input.
     pub(super) fn is_positive(&self) -> bool {
         self.code < 400
     }
 
-    /// Whether repeating the command is useless. Code 530, missing authentication, does not count,
-    /// because an operator can correct the configuration.
+    /// Whether retrying is pointless. Excludes 530 (authentication required), since an operator can
+    /// fix the configuration.
     pub(super) fn is_permanent(&self) -> bool {
         self.code >= 500 && self.code != 530
     }
 
-    /// Returns the reply if it is positive, and otherwise fails because `subject` was rejected.
-    fn require_ok(self, subject: &str) -> anyhow::Result<Self> {
-        ensure!(self.is_positive(), "the server rejected {subject}: {self}");
+    /// Converts a negative reply to an error that includes `description`.
+    fn require_ok(self, description: &str) -> anyhow::Result<Self> {
+        ensure!(
+            self.is_positive(),
+            "the server rejected {description}: {self}"
+        );
         Ok(self)
     }
 }

@@ -1,4 +1,4 @@
-//! Mails as a server receives them.
+//! Tests against local SMTP servers.
 
 use std::fs;
 use std::path::Path;
@@ -11,12 +11,12 @@ use tiercel_state::{Content, Notification};
 
 use super::SmtpConfig;
 use super::send::{Encryption, SmtpNotifier};
-use crate::testing::{Server, certify, free_port, get};
+use crate::testing::{Server, free_port, get, write_self_signed_cert};
 use crate::{DeliveryError, Notifier, examples};
 
-const LINK: Option<&str> = Some("https://tiercel.example.org");
+const EXTERNAL_URL: Option<&str> = Some("https://tiercel.example.org");
 
-/// The Python for which Debian's package installs the server library.
+/// Debian installs `aiosmtpd` for the system Python.
 const PYTHON: &str = "/usr/bin/python3";
 
 fn start(directory: &Path, port: u16, tls: &str) -> Option<Server> {
@@ -24,7 +24,7 @@ fn start(directory: &Path, port: u16, tls: &str) -> Option<Server> {
         .args(["-c", "import aiosmtpd"])
         .output();
     if !import.is_ok_and(|output| output.status.success()) {
-        tiercel_skip::skip("python3-aiosmtpd is not installed; `make setup` installs it");
+        tiercel_skip::skip("python3-aiosmtpd is not installed; run `make setup`");
         return None;
     }
     let script = concat!(env!("CARGO_MANIFEST_DIR"), "/src/receivers/smtp/server.py");
@@ -35,10 +35,10 @@ fn start(directory: &Path, port: u16, tls: &str) -> Option<Server> {
     )
 }
 
-/// A folder with a self-signed certificate and the password.
+/// Creates a temporary directory with a self-signed certificate and a password file.
 fn directory() -> TempDir {
     let directory = tempfile::tempdir().unwrap();
-    certify(directory.path());
+    write_self_signed_cert(directory.path());
     fs::write(directory.path().join("password"), "secret\n").unwrap();
     directory
 }
@@ -53,18 +53,18 @@ fn config(port: u16, to: &[&str]) -> SmtpConfig {
     }
 }
 
-fn plain(port: u16, to: &[&str]) -> SmtpNotifier {
+fn plaintext_notifier(port: u16, to: &[&str]) -> SmtpNotifier {
     config(port, to)
-        .notifier(&TlsOptions::default(), LINK)
+        .notifier(&TlsOptions::default(), EXTERNAL_URL)
         .unwrap()
 }
 
-/// A mail, with its recipients in the first line.
-fn read(directory: &Path, number: usize) -> String {
-    fs::read_to_string(directory.join(format!("{number}.eml"))).unwrap()
+/// Returns a received email by its zero-based index. The first line lists the recipients.
+fn received_email(directory: &Path, index: usize) -> String {
+    fs::read_to_string(directory.join(format!("{index}.eml"))).unwrap()
 }
 
-fn with_output(output: &str) -> Notification {
+fn finding_with_text(output: &str) -> Notification {
     let mut notification = examples::finding();
     let Content::Finding(finding) = &mut notification.content else {
         unreachable!("the example is a finding")
@@ -78,28 +78,26 @@ fn with_output(output: &str) -> Notification {
     notification
 }
 
-/// The test server runs without encryption (`none`), and `plain` builds a notifier that sends to
-/// it. `read` returns the mails that the server has received, which are numbered from 0.
 #[tokio::test]
-async fn notifications_of_a_finding_are_one_conversation_with_server() {
+async fn threads_emails_by_finding_with_server() {
     let (directory, port) = (directory(), free_port());
     let Some(_server) = start(directory.path(), port, "none") else {
         return;
     };
-    let notifier = plain(
+    let notifier = plaintext_notifier(
         port,
         &["security@example.org", "On call <oncall@example.org>"],
     );
 
-    // The same finding is notified twice. Each notification has its own key.
-    let again = Notification {
+    // Send two notifications for the same finding, each with its own key.
+    let repeat = Notification {
         key: uuid::Uuid::from_u128(0x5678),
         ..examples::finding()
     };
     notifier.deliver(&examples::finding()).await.unwrap();
-    notifier.deliver(&again).await.unwrap();
+    notifier.deliver(&repeat).await.unwrap();
 
-    let [first, second] = [0, 1].map(|number| read(directory.path(), number));
+    let [first, second] = [0, 1].map(|index| received_email(directory.path(), index));
     let header = |mail: &str, name: &str| {
         let line = mail
             .lines()
@@ -108,8 +106,8 @@ async fn notifications_of_a_finding_are_one_conversation_with_server() {
         line.trim_start_matches(": ").to_owned()
     };
 
-    // The headers that form a conversation are the same, but each mail has its own ID. That ID is
-    // the key of the notification, which is 0x1234 in the example.
+    // The threading headers match, but each email has its own ID: the notification key, 0x1234 in
+    // the example.
     for name in ["Subject", "In-Reply-To", "References"] {
         assert!(!header(&first, name).is_empty(), "{first}");
         assert_eq!(header(&first, name), header(&second, name));
@@ -120,9 +118,9 @@ async fn notifications_of_a_finding_are_one_conversation_with_server() {
     );
     assert_ne!(header(&first, "Message-ID"), header(&second, "Message-ID"));
 
-    // The test server writes the recipients before the headers. Lines that vary are left out.
-    let head: Vec<_> = first.lines().take_while(|line| !line.is_empty()).collect();
-    let head: Vec<_> = head
+    // Skip lines that vary between runs.
+    let headers: Vec<_> = first.lines().take_while(|line| !line.is_empty()).collect();
+    let headers: Vec<_> = headers
         .into_iter()
         .filter(|line| !line.starts_with("Date") && !line.contains("boundary"))
         .collect();
@@ -137,18 +135,18 @@ async fn notifications_of_a_finding_are_one_conversation_with_server() {
         To: security@example.org, "On call" <oncall@example.org>
         MIME-Version: 1.0
         Content-Type: multipart/alternative;"#]]
-    .assert_eq(&head.join("\n"));
+    .assert_eq(&headers.join("\n"));
 }
 
 #[tokio::test]
-async fn greeting_has_the_configured_name_with_server() {
+async fn ehlo_uses_configured_hostname_with_server() {
     let (directory, port) = (directory(), free_port());
     let notifier = |hello: &str| {
         let config = SmtpConfig {
             hello: Some(hello.to_owned()),
             ..config(port, &["security@example.org"])
         };
-        config.notifier(&TlsOptions::default(), LINK)
+        config.notifier(&TlsOptions::default(), EXTERNAL_URL)
     };
     assert_eq!(notifier("a\r\nQUIT").unwrap_err().key, "hello");
     let Some(_server) = start(directory.path(), port, "none") else {
@@ -165,17 +163,14 @@ async fn greeting_has_the_configured_name_with_server() {
     );
 }
 
-/// `with_output` makes each attack the rule and the output of an alert, and `plain` builds a
-/// notifier without encryption. `read` returns the mail with this number from the test server.
 #[tokio::test]
-async fn texts_of_alerts_stay_texts_with_server() {
+async fn prevents_injection_via_alert_text_with_server() {
     let (directory, port) = (directory(), free_port());
     let Some(_server) = start(directory.path(), port, "none") else {
         return;
     };
 
-    // The texts try to add a header, to end the mail and send commands, to add HTML, and to use
-    // control characters.
+    // Try to inject headers, SMTP commands, HTML and control characters.
     let attacks = [
         "x\r\nBcc: victim@example.org\r\n\r\nbody",
         "x\r\n.\r\nMAIL FROM:<forged@example.org>\r\n",
@@ -183,46 +178,41 @@ async fn texts_of_alerts_stay_texts_with_server() {
         "<script>alert(1)</script><img src=x>",
         "é\u{2028}\u{0}\u{1b}[31m",
     ];
-    for (number, attack) in attacks.into_iter().enumerate() {
-        plain(port, &["security@example.org"])
-            .deliver(&with_output(attack))
+    for (index, attack) in attacks.into_iter().enumerate() {
+        plaintext_notifier(port, &["security@example.org"])
+            .deliver(&finding_with_text(attack))
             .await
             .unwrap();
-        let mail = read(directory.path(), number);
+        let mail = received_email(directory.path(), index);
 
-        // The test server writes the recipients before the headers. A complete mail ends with `--`,
-        // the end of its last MIME boundary.
-        let (head, body) = mail.split_once("\r\n\r\n").unwrap();
-        assert!(head.starts_with("security@example.org\r\n"), "{head}");
+        // A complete email ends with the `--` of its closing MIME boundary.
+        let (headers, body) = mail.split_once("\r\n\r\n").unwrap();
+        assert!(headers.starts_with("security@example.org\r\n"), "{headers}");
         assert!(
-            !head.contains("\r\nBcc") && head.contains("multipart/alternative"),
-            "{head}"
+            !headers.contains("\r\nBcc") && headers.contains("multipart/alternative"),
+            "{headers}"
         );
         let (_, html) = body.split_once("text/html").unwrap();
         assert!(
             !html.contains("<script") && !html.contains("<img"),
             "{html}"
         );
-        assert!(
-            body.trim_end().ends_with("--"),
-            "the mail is incomplete: {body}"
-        );
+        assert!(body.trim_end().ends_with("--"), "truncated email: {body}");
     }
 
-    // The five mails are numbered from 0, so `5.eml` would be a sixth.
+    // The five emails are numbered from 0, so `5.eml` would be a sixth.
     assert!(
         !directory.path().join("5.eml").exists(),
-        "an alert has sent a mail of its own"
+        "an alert injected an extra email"
     );
 }
 
-/// `plain` builds a notifier without encryption for the given recipients. A mail counts as sent if
-/// any recipient is accepted. Otherwise it is retried if the server is down or any of its replies
-/// is temporary (4xx), and fails for good if all are permanent (5xx).
+/// An email counts as sent if any recipient is accepted. Otherwise, it is retried if the server is
+/// down or any reply is temporary (4xx), and fails permanently if all replies are 5xx.
 #[tokio::test]
-async fn a_reply_decides_about_the_next_attempt_with_server() {
+async fn reply_code_determines_retry_with_server() {
     let (directory, port) = (directory(), free_port());
-    let unreachable = plain(port, &["security@example.org"])
+    let unreachable = plaintext_notifier(port, &["security@example.org"])
         .deliver(&examples::finding())
         .await
         .unwrap_err();
@@ -231,7 +221,7 @@ async fn a_reply_decides_about_the_next_attempt_with_server() {
         return;
     };
 
-    // The test server rejects `reject@` for good, `defer@` for now, and a mail with `TOO LARGE`.
+    // The test server rejects `reject@` and messages that contain `TOO LARGE`, and defers `defer@`.
     for (name, to, notification) in [
         (
             "some rejected",
@@ -251,10 +241,10 @@ async fn a_reply_decides_about_the_next_attempt_with_server() {
         (
             "content",
             &["security@example.org"],
-            with_output("TOO LARGE"),
+            finding_with_text("TOO LARGE"),
         ),
     ] {
-        let result = plain(port, to).deliver(&notification).await;
+        let result = plaintext_notifier(port, to).deliver(&notification).await;
         results += &format!(
             "{name}: {}\n",
             result.map_or_else(|error| describe(&error, port), |_| "sent".to_owned())
@@ -265,7 +255,7 @@ async fn a_reply_decides_about_the_next_attempt_with_server() {
         some rejected: sent
         all rejected: permanent: the server rejected recipient reject@example.org: 550 5.1.1 unknown user
         one deferred: retry, may_have_arrived=false: the server rejected recipient defer@example.org: 451 4.7.1 try again later
-        content: permanent: the server rejected mail: 552 5.3.4 message too large
+        content: permanent: the server rejected the message: 552 5.3.4 message too large
     "#]].assert_eq(&results);
 }
 
@@ -279,9 +269,8 @@ fn describe(error: &DeliveryError, port: u16) -> String {
     format!("{kind}: {error}").replace(&port.to_string(), "PORT")
 }
 
-/// The test server has a self-signed certificate, and knows only the user `tiercel`. A wrong user
-/// and an unknown CA both lead to a retry, because an operator can correct them. Only the valid
-/// case sends a mail, which `read` finds as number 0.
+/// The test server has a self-signed certificate and a single user, `tiercel`. A wrong user and an
+/// unknown CA are both retryable, because an operator can fix them.
 #[tokio::test]
 async fn connections_are_encrypted_and_authenticated_with_server() {
     let mut results = String::new();
@@ -303,37 +292,37 @@ async fn connections_are_encrypted_and_authenticated_with_server() {
             };
             config.notifier(tls, None).unwrap()
         };
-        let trusting = TlsOptions {
+        let with_ca = TlsOptions {
             ca_file,
             ..TlsOptions::default()
         };
         for (case, notifier) in [
-            ("valid", notifier(&trusting, "tiercel")),
-            ("wrong user", notifier(&trusting, "falcon")),
+            ("valid", notifier(&with_ca, "tiercel")),
+            ("wrong user", notifier(&with_ca, "falcon")),
             ("unknown CA", notifier(&TlsOptions::default(), "tiercel")),
         ] {
             let result = notifier.deliver(&examples::finding()).await;
             let result = result.map_or_else(|error| describe(&error, port), |_| "sent".to_owned());
             results += &format!("{name}, {case}: {result}\n");
         }
-        assert!(read(directory.path(), 0).contains("Read sensitive file"));
+        assert!(received_email(directory.path(), 0).contains("Read sensitive file"));
     }
     expect![[r#"
         starttls, valid: sent
-        starttls, wrong user: retry, may_have_arrived=false: the server rejected user name or password: 535 5.7.8 Authentication credentials invalid
-        starttls, unknown CA: retry, may_have_arrived=false: failed to start TLS with localhost:PORT: certificate was issued by an unknown CA; add it, or the certificate itself, to ca_file
+        starttls, wrong user: retry, may_have_arrived=false: the server rejected the username or password: 535 5.7.8 Authentication credentials invalid
+        starttls, unknown CA: retry, may_have_arrived=false: failed to start TLS with localhost:PORT: certificate was issued by an unknown CA; add the CA or the certificate itself to ca_file
         implicit, valid: sent
-        implicit, wrong user: retry, may_have_arrived=false: the server rejected user name or password: 535 5.7.8 Authentication credentials invalid
-        implicit, unknown CA: retry, may_have_arrived=false: failed to start TLS with localhost:PORT: certificate was issued by an unknown CA; add it, or the certificate itself, to ca_file
+        implicit, wrong user: retry, may_have_arrived=false: the server rejected the username or password: 535 5.7.8 Authentication credentials invalid
+        implicit, unknown CA: retry, may_have_arrived=false: failed to start TLS with localhost:PORT: certificate was issued by an unknown CA; add the CA or the certificate itself to ca_file
     "#]].assert_eq(&results);
 }
 
 /// Tests `smtp` against a real server (Mailpit).
 ///
-/// `with_output` makes a text the rule and the output of the example alert. This text has a letter
-/// that must be encoded in a mail, and a tag that must be escaped only in the HTML part.
+/// The alert text has a non-ASCII character that must be encoded, and a tag that must be escaped
+/// only in the HTML part.
 #[tokio::test]
-async fn mailpit_decodes_the_mail_with_server() {
+async fn mailpit_decodes_email_with_server() {
     let (directory, port, api_port) = (directory(), free_port(), free_port());
     fs::write(directory.path().join("users"), "tiercel:secret\n").unwrap();
     let options = format!(
@@ -355,13 +344,13 @@ async fn mailpit_decodes_the_mail_with_server() {
         ..TlsOptions::default()
     };
     config
-        .notifier(&tls, LINK)
+        .notifier(&tls, EXTERNAL_URL)
         .unwrap()
-        .deliver(&with_output("Geöffnet <a>"))
+        .deliver(&finding_with_text("Geöffnet <a>"))
         .await
         .unwrap();
 
-    // Mailpit opens the port of its API independently of its SMTP port.
+    // Mailpit's API port may open later than its SMTP port.
     while tokio::net::TcpStream::connect(("127.0.0.1", api_port))
         .await
         .is_err()
@@ -387,12 +376,12 @@ async fn mailpit_decodes_the_mail_with_server() {
     );
 }
 
-/// Writes the HTML of all examples to `TIERCEL_MAIL_PREVIEW`, to look at them in a browser.
+/// Set `TIERCEL_MAIL_PREVIEW` to a directory to save each example's HTML for viewing in a browser.
 #[test]
 fn html_contains_the_message() {
-    let notifier = plain(25, &["security@example.org"]);
-    for (number, notification) in examples::all().iter().enumerate() {
-        let message = crate::message::Message::new(notification, LINK);
+    let notifier = plaintext_notifier(25, &["security@example.org"]);
+    for (index, notification) in examples::all().iter().enumerate() {
+        let message = crate::message::Message::new(notification, EXTERNAL_URL);
         let html = notifier.templates.html.render(&message).unwrap();
         assert!(
             html.contains(&message.title)
@@ -409,14 +398,14 @@ fn html_contains_the_message() {
             (backticks / 2, false),
             "{html}"
         );
-        if let Some(folder) = std::env::var_os("TIERCEL_MAIL_PREVIEW") {
-            fs::write(Path::new(&folder).join(format!("{number}.html")), html).unwrap();
+        if let Some(preview_dir) = std::env::var_os("TIERCEL_MAIL_PREVIEW") {
+            fs::write(Path::new(&preview_dir).join(format!("{index}.html")), html).unwrap();
         }
     }
 }
 
 #[tokio::test]
-async fn token_is_kept_and_renewed_with_server() {
+async fn caches_and_refreshes_oauth_token_with_server() {
     let (directory, port) = (directory(), free_port());
     let Some(_server) = start(directory.path(), port, "starttls") else {
         return;
@@ -433,24 +422,24 @@ async fn token_is_kept_and_renewed_with_server() {
             tls: None,
             ..config(port, &["a@b.org"])
         };
-        config.notifier(&tls, LINK).unwrap()
+        config.notifier(&tls, EXTERNAL_URL).unwrap()
     };
-    let login = || fs::read_to_string(directory.path().join("xoauth2")).unwrap();
+    let last_login = || fs::read_to_string(directory.path().join("xoauth2")).unwrap();
 
-    // A token consists of the grant type, the scope `send` and a serial number. Two mails use token
-    // 0, so the token is kept. `login` returns what the mail server has received last.
+    // A token consists of the grant type, the `send` scope and a counter. Both emails use token 0,
+    // so it was cached.
     let mut oauth = crate::testing::serve_oauth(directory.path());
-    let application = notifier(&oauth);
+    let app_notifier = notifier(&oauth);
     for _ in 0..2 {
-        application.deliver(&examples::finding()).await.unwrap();
+        app_notifier.deliver(&examples::finding()).await.unwrap();
         assert_eq!(
-            login(),
+            last_login(),
             "user=ada\x01auth=Bearer client_credentials-send-0\x01\x01"
         );
     }
 
-    // With a refresh token, the receiver requests another token. That one contains the refresh
-    // token, and the mail server rejects every token that contains `expired`.
+    // With a refresh token, the receiver gets a new access token that embeds it. The mail server
+    // rejects any token that contains `expired`.
     let refresh_token = directory.path().join("refresh-token");
     fs::write(&refresh_token, "expired").unwrap();
     oauth["refresh_token_file"] = refresh_token.to_str().into();
@@ -464,17 +453,17 @@ async fn token_is_kept_and_renewed_with_server() {
     assert!(
         error()
             .await
-            .starts_with("the server rejected user name or token: 535"),
+            .starts_with("the server rejected the username or token: 535"),
         "{}",
         error().await
     );
     assert!(
-        login().contains("Bearer refresh_tokenexpired-send-"),
+        last_login().contains("Bearer refresh_tokenexpired-send-"),
         "{}",
-        login()
+        last_login()
     );
 
-    // With a wrong client secret, the token server issues no token.
+    // The token server rejects a wrong client secret.
     fs::write(directory.path().join("client-secret"), "wrong").unwrap();
     assert!(
         error()
@@ -491,7 +480,7 @@ async fn rejected_recipient_is_a_warning_with_server() {
     let Some(_server) = start(directory.path(), port, "none") else {
         return;
     };
-    let notifier = plain(port, &["reject@example.org", "oncall@example.org"]);
+    let notifier = plaintext_notifier(port, &["reject@example.org", "oncall@example.org"]);
     notifier.deliver(&examples::finding()).await.unwrap();
     assert!(
         notifier

@@ -1,4 +1,4 @@
-//! Options of `splunk`.
+//! Splunk receiver configuration.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -11,14 +11,14 @@ use uuid::Uuid;
 use super::send::SplunkArchive;
 use crate::options::{BuiltReceiver, Context, Mode, ReceiverConfig};
 
-/// Stores alerts in Splunk through the HTTP Event Collector. If indexer acknowledgement is enabled
-/// for the token, alerts are sent again until Splunk has indexed them.
+/// Stores alerts in Splunk through the HTTP Event Collector. If indexer acknowledgment is enabled
+/// for the token, alerts are retried until Splunk has indexed them.
 #[derive(Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct SplunkConfig {
-    /// File that contains the token of the HTTP Event Collector.
+    /// File that contains the HTTP Event Collector token.
     token_file: PathBuf,
-    /// Index. Default: that of the token.
+    /// Index name. Default: the token's default index.
     index: Option<String>,
 }
 
@@ -35,7 +35,7 @@ impl ReceiverConfig for SplunkConfig {
         http.headers
             .insert("Authorization".to_owned(), format!("Splunk {token}"));
 
-        // Splunk acks batches only on a channel, whose ID the client chooses.
+        // Indexer acknowledgment requires a client-chosen channel ID.
         http.headers.insert(
             "X-Splunk-Request-Channel".to_owned(),
             Uuid::new_v4().to_string(),
@@ -45,7 +45,7 @@ impl ReceiverConfig for SplunkConfig {
         if event_url.path() == "/" {
             event_url.set_path("/services/collector/event");
         }
-        // The URL for acks keeps any prefix that a proxy has added to the path.
+        // Preserve any proxy path prefix in the ack URL.
         let prefix = event_url
             .path()
             .split_once("/services/collector")

@@ -1,4 +1,4 @@
-//! The HTTP Event Collector of Splunk.
+//! Sends alerts to the Splunk HTTP Event Collector.
 
 mod config;
 mod send;

@@ -11,13 +11,12 @@ use tiercel_state::ArchiveAlert;
 
 use crate::{Archive, DeliveryError, Receiver, RejectedAlert};
 
-/// Time for the indexers to confirm a batch. After it, the batch is sent again.
+/// How long to wait for the indexers to ack a batch before retrying it.
 const ACK_TIMEOUT: Duration = Duration::from_secs(120);
 
-/// Pause before each query of the acknowledgement.
-const ACK_INTERVAL: Duration = Duration::from_millis(500);
+const ACK_POLL_INTERVAL: Duration = Duration::from_millis(500);
 
-/// Stores alerts with one token.
+/// An HTTP Event Collector client.
 #[derive(Debug)]
 pub(super) struct SplunkArchive {
     pub(super) client: HttpClient,
@@ -57,7 +56,8 @@ impl Archive for SplunkArchive {
 
 impl SplunkArchive {
     fn line(&self, archived: &ArchiveAlert) -> String {
-        let event: Value = serde_json::from_str(&archived.to_json()).expect("the document is JSON");
+        let event: Value =
+            serde_json::from_str(&archived.to_json()).expect("alert should be valid JSON");
         let seconds = (archived.alert.time.0 / 1_000_000) as f64 / 1_000.0;
         let mut line = json!({"time": seconds, "source": "tiercel", "sourcetype": "falcosidekick", "event": event});
         for (key, value) in [
@@ -71,11 +71,10 @@ impl SplunkArchive {
         format!("{line}\n")
     }
 
-    /// Polls until Splunk has indexed the batch. The caller limits the time: see
-    /// [`Receiver::timeout`].
+    /// Polls until Splunk has indexed the batch. The caller enforces [`Receiver::timeout`].
     async fn wait_until_indexed(&self, id: u64) -> Result<(), RequestError> {
         loop {
-            tokio::time::sleep(ACK_INTERVAL).await;
+            tokio::time::sleep(ACK_POLL_INTERVAL).await;
             let query = json!({"acks": [id]}).to_string();
             let response = self.post(&self.ack_url, query).await?;
             if response["acks"][id.to_string()] == true {

@@ -1,4 +1,4 @@
-//! Against a server that requires indexer acknowledgement as the API describes it.
+//! Tests against a mock of the documented indexer acknowledgment API.
 
 use std::sync::{Arc, Mutex};
 
@@ -7,14 +7,14 @@ use axum::http::StatusCode;
 use axum::response::IntoResponse as _;
 use serde_json::{Value, json};
 
-use crate::testing::{archive, serve, store};
+use crate::testing::{archive, serve, store_examples};
 
 #[tokio::test]
-async fn batch_is_stored_when_the_indexer_has_confirmed_it() {
-    // The server answers the queries for an ack from the end of this list: it has restarted
-    // (`None`), the batch is not indexed yet, and the batch is indexed.
-    let answers = Arc::new(Mutex::new(vec![Some(true), Some(false), None]));
-    let remaining = answers.clone();
+async fn waits_for_indexer_ack() {
+    // Responses to ack polls, popped from the end: server restarted (`None`), not yet indexed,
+    // indexed.
+    let responses = Arc::new(Mutex::new(vec![Some(true), Some(false), None]));
+    let remaining = responses.clone();
     let url = serve(0, move |request, body| {
         let header = |name| request.headers.get(name).unwrap().to_str().unwrap();
         assert_eq!(header("authorization"), "Splunk secret");
@@ -23,8 +23,8 @@ async fn batch_is_stored_when_the_indexer_has_confirmed_it() {
             .unwrap();
         let body: Value = serde_json::from_str(body).unwrap();
 
-        // A batch has the time and the host of the example alert, and gets the ack ID 7. Every
-        // other request must ask whether the batch with that ID is indexed.
+        // Each batch carries the example alert's timestamp and host, and gets ack ID 7. Any other
+        // request must be a poll for that ID.
         if request.uri.path() == "/splunk/services/collector" {
             assert_eq!(
                 json!([body["time"], body["host"], body["index"]]),
@@ -36,7 +36,7 @@ async fn batch_is_stored_when_the_indexer_has_confirmed_it() {
             (request.uri.path(), body),
             ("/splunk/services/collector/ack", json!({"acks": [7]}))
         );
-        match answers.lock().unwrap().pop().unwrap() {
+        match responses.lock().unwrap().pop().unwrap() {
             Some(is_indexed) => Json(json!({"acks": {"7": is_indexed}})).into_response(),
             None => (
                 StatusCode::BAD_REQUEST,
@@ -53,14 +53,13 @@ async fn batch_is_stored_when_the_indexer_has_confirmed_it() {
     );
     let archive = archive("splunk", &options);
 
-    // The first attempt fails because of the restart. The second one asks until the batch is
-    // indexed.
+    // The first attempt fails because of the restart. The second polls until the batch is indexed.
     assert!(
-        store(&*archive, [1])
+        store_examples(&*archive, [1])
             .await
             .unwrap_err()
             .contains("Invalid data channel")
     );
-    store(&*archive, [1]).await.unwrap();
+    store_examples(&*archive, [1]).await.unwrap();
     assert_eq!(*remaining.lock().unwrap(), []);
 }

@@ -1,4 +1,4 @@
-//! Options of `statsd`.
+//! StatsD receiver configuration.
 
 use std::sync::Arc;
 
@@ -10,16 +10,17 @@ use super::send::Statsd;
 use crate::options::{BuiltReceiver, Context, Mode, NoOptions, ReceiverConfig};
 use crate::receivers::endpoint::Endpoint;
 
-/// Counts alerts in StatsD or DogStatsD, over UDP.
+/// Sends alert counts to StatsD or DogStatsD over UDP.
 #[derive(Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct StatsdConfig {
-    /// Host and port of the server, usually 8125.
+    /// Server address, as `host:port`. The standard port is 8125.
     address: String,
-    /// Name of the counter. Default: `falco.alerts`.
+    /// Counter name. Default: `falco.alerts`.
     metric: Option<String>,
-    /// Whether rule, priority, source and host are tags, as in DogStatsD. Default: false; priority
-    /// and rule are parts of the name, such as `falco.alerts.warning.read_sensitive_file`.
+    /// Whether to send the rule, priority, source and host as DogStatsD tags. If false, the
+    /// priority and rule are appended to the name, as in
+    /// `falco.alerts.warning.read_sensitive_file`. Default: false.
     #[serde(default)]
     tags: bool,
 }

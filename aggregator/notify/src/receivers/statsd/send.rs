@@ -1,4 +1,4 @@
-//! Sends one counter for all alerts of a batch that have the same name and tags.
+//! Aggregates each batch into one counter increment per series.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -7,11 +7,11 @@ use futures::future::BoxFuture;
 use tiercel_alert::Alert;
 use tiercel_state::ArchiveAlert;
 
-use crate::message::word;
+use crate::message::slugify;
 use crate::receivers::endpoint::Endpoint;
 use crate::{Archive, DeliveryError, Receiver, RejectedAlert};
 
-/// Time limit of a batch.
+/// Timeout for a batch.
 const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Counts alerts in one metric.
@@ -27,22 +27,19 @@ impl Statsd {
         let metric = &self.metric;
         let priority = alert.priority.name().to_lowercase();
         if !self.has_tags {
-            return format!("{metric}.{priority}.{}:{count}|c", word(&alert.rule));
+            return format!("{metric}.{priority}.{}:{count}|c", slugify(&alert.rule));
         }
         let [rule, source, hostname] =
-            [&alert.rule, &alert.source, &alert.hostname].map(|text| tag(text));
+            [&alert.rule, &alert.source, &alert.hostname].map(|text| sanitize_tag(text));
         format!(
             "{metric}:{count}|c|#rule:{rule},priority:{priority},source:{source},hostname:{hostname}"
         )
     }
 }
 
-/// Replaces the characters that separate tags, fields and metrics in the protocol.
-fn tag(text: &str) -> String {
-    text.replace(
-        |letter: char| letter.is_control() || ",|#".contains(letter),
-        "_",
-    )
+/// Replaces the protocol's tag, field and metric separators.
+fn sanitize_tag(text: &str) -> String {
+    text.replace(|c: char| c.is_control() || ",|#".contains(c), "_")
 }
 
 impl Receiver for Statsd {

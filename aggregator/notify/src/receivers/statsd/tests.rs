@@ -1,4 +1,4 @@
-//! Datagrams as a server receives them.
+//! StatsD wire format tests.
 
 use tiercel_alert::Alert;
 use tiercel_state::ArchiveAlert;
@@ -12,7 +12,7 @@ async fn alerts_are_counted_by_name_or_tags() {
     let server = UdpSocket::bind("127.0.0.1:0").await.unwrap();
     let address = server.local_addr().unwrap();
 
-    // Two alerts have the same rule. The rule of the third has the separators of StatsD.
+    // Two alerts share a rule. The third has StatsD separators in its rule name.
     let alert = examples::archived(3);
     let other = Alert {
         rule: "a|b, c:d\n".into(),
@@ -27,9 +27,8 @@ async fn alerts_are_counted_by_name_or_tags() {
         examples::archived(2),
     ];
 
-    // Each rule gets one datagram, `NAME:COUNT|c`, where `c` means a counter. Without the option
-    // `tags`, the priority and the rule are part of the name. With it, they follow after `|#`.
-    // Characters of the rule that would be separators in that place become `_`.
+    // Each rule gets one counter datagram, `NAME:COUNT|c`. Without `tags`, the priority and rule
+    // are part of the name. With `tags`, they follow `|#`. Separators in the rule name become `_`.
     for (tags, expected) in [
         (
             false,
@@ -55,7 +54,7 @@ async fn alerts_are_counted_by_name_or_tags() {
         }
     }
 
-    // Storing fails if nobody listens on the port.
+    // Sending fails if nothing is listening on the port.
     drop(server);
     archive("statsd", &format!("address: '{address}'"))
         .store(&alerts)

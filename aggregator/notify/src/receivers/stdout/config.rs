@@ -1,4 +1,4 @@
-//! Options of `stdout`.
+//! Stdout receiver configuration.
 
 use schemars::JsonSchema;
 use serde::Deserialize;

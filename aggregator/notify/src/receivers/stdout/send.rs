@@ -13,7 +13,7 @@ use tokio::sync::Mutex;
 use crate::message::document;
 use crate::{DeliveryError, Notifier, Receiver};
 
-/// Time limit of a write, which blocks while the pipe is full.
+/// Writes block while the pipe is full, so they need a timeout.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Writes one line at a time.
@@ -24,12 +24,12 @@ pub(crate) struct StdoutNotifier<W = Stdout> {
 
 impl StdoutNotifier {
     pub(crate) fn new() -> Self {
-        Self::to(tokio::io::stdout(), WRITE_TIMEOUT)
+        Self::with_writer(tokio::io::stdout(), WRITE_TIMEOUT)
     }
 }
 
 impl<W: AsyncWrite + Unpin + Send> StdoutNotifier<W> {
-    pub(super) fn to(writer: W, timeout: Duration) -> Self {
+    pub(super) fn with_writer(writer: W, timeout: Duration) -> Self {
         Self {
             writer: Mutex::new(writer),
             timeout,
@@ -73,13 +73,12 @@ impl<W: AsyncWrite + Unpin + Send> Notifier for StdoutNotifier<W> {
         Box::pin(async move {
             let line = document::render(notification) + "\n";
             match tokio::time::timeout(self.timeout, self.write(&line)).await {
-                Ok(written) => written
+                Ok(result) => result
                     .map(|()| None)
                     .map_err(|error| DeliveryError::retryable(true, error)),
                 Err(elapsed) => Err(DeliveryError::retryable(
                     true,
-                    anyhow::Error::new(elapsed)
-                        .context("failed to write to standard output in time"),
+                    anyhow::Error::new(elapsed).context("timed out writing to standard output"),
                 )),
             }
         })

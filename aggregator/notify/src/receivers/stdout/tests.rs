@@ -1,4 +1,4 @@
-//! Output as read from the pipe.
+//! Stdout receiver tests, using an in-memory pipe.
 
 use std::time::Duration;
 
@@ -8,13 +8,13 @@ use super::send::StdoutNotifier;
 use crate::message::document;
 use crate::{DeliveryError, Notifier, examples};
 
-/// Short, because one test waits for it.
+/// Kept short because one test waits for it to expire.
 const TIMEOUT: Duration = Duration::from_millis(100);
 
 #[tokio::test]
 async fn each_notification_is_one_line() {
     let (writer, mut reader) = tokio::io::duplex(1 << 20);
-    let notifier = StdoutNotifier::to(writer, TIMEOUT);
+    let notifier = StdoutNotifier::with_writer(writer, TIMEOUT);
     notifier.deliver(&examples::finding()).await.unwrap();
     notifier.deliver(&examples::summary()).await.unwrap();
     drop(notifier);
@@ -31,7 +31,7 @@ async fn each_notification_is_one_line() {
 async fn closed_pipe_is_retryable() {
     let (writer, reader) = tokio::io::duplex(16);
     drop(reader);
-    let error = StdoutNotifier::to(writer, TIMEOUT)
+    let error = StdoutNotifier::with_writer(writer, TIMEOUT)
         .deliver(&examples::finding())
         .await
         .unwrap_err();
@@ -44,9 +44,9 @@ async fn closed_pipe_is_retryable() {
 #[tokio::test]
 async fn full_pipe_times_out() {
     let (writer, _reader) = tokio::io::duplex(16);
-    let error = StdoutNotifier::to(writer, TIMEOUT)
+    let error = StdoutNotifier::with_writer(writer, TIMEOUT)
         .deliver(&examples::finding())
         .await
         .unwrap_err();
-    assert!(error.to_string().contains("in time"), "{error}");
+    assert!(error.to_string().contains("timed out"), "{error}");
 }

@@ -2,8 +2,8 @@
 
 use tiercel_alert::{Alert, FieldValue, Priority};
 
-/// Output fields that have a key in the dictionary of CEF. The others keep their name, with `_` for
-/// other characters.
+/// Output fields that map to CEF dictionary keys. Other fields keep their names, with
+/// non-alphanumeric characters replaced by `_`.
 const KEYS: [(&str, &str); 6] = [
     ("fd.cip", "src"),
     ("fd.sip", "dst"),
@@ -13,15 +13,15 @@ const KEYS: [(&str, &str); 6] = [
     ("user.uid", "suid"),
 ];
 
-/// Renders an alert as one line: the header of CEF, and then `key=value` for each value.
+/// Renders an alert as one line: the CEF header followed by `key=value` extensions.
 pub(super) fn render(alert: &Alert, id: &str) -> String {
     let rule = escape_header(&alert.rule);
     let version = env!("CARGO_PKG_VERSION");
     let severity = severity(alert.priority);
     let milliseconds = alert.time.0 / 1_000_000;
 
-    // The header has the vendor, the product, its version, the ID and the name of the event class
-    // (both are the rule), and the severity.
+    // Header fields: vendor, product, version, event class ID and name (both set to the rule), and
+    // severity.
     let mut line = format!(
         "CEF:0|Tiercel|Tiercel|{version}|{rule}|{rule}|{severity}|externalId={} start={milliseconds} cat={}",
         escape(id),
@@ -42,20 +42,19 @@ pub(super) fn render(alert: &Alert, id: &str) -> String {
         .iter()
         .filter(|(_, value)| *value != FieldValue::Missing)
     {
-        push(&key_of(name), &value.to_string());
+        push(&extension_key(name), &value.to_string());
     }
     line
 }
 
-/// Returns the key in CEF for an output field.
-fn key_of(name: &str) -> String {
+fn extension_key(name: &str) -> String {
     match KEYS.iter().find(|(field, _)| *field == name) {
         Some((_, key)) => (*key).to_owned(),
-        None => name.replace(|letter: char| !letter.is_ascii_alphanumeric(), "_"),
+        None => name.replace(|c: char| !c.is_ascii_alphanumeric(), "_"),
     }
 }
 
-/// Returns the severity of CEF, from 0 to 10: 4 is medium, 7 is high, and 9 is very high.
+/// Maps a priority to a CEF severity from 0 to 10, where 4 is medium, 7 is high and 9 is very high.
 fn severity(priority: Priority) -> u8 {
     match priority {
         Priority::Emergency => 10,

@@ -1,4 +1,4 @@
-//! Options of `syslog`.
+//! Syslog receiver configuration.
 
 use std::sync::Arc;
 
@@ -15,20 +15,20 @@ use crate::receivers::endpoint::Endpoint;
 #[derive(Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct SyslogConfig {
-    /// Host and port of the server. Usual ports: 514 for UDP and TCP, 6514 for TLS.
+    /// Server address, as `host:port`. The standard port is 514 for UDP and TCP, or 6514 for TLS.
     address: String,
-    /// Default: `tcp`. Messages over UDP can be lost without an error.
+    /// Transport protocol. UDP can silently lose messages. Default: `tcp`.
     #[serde(default)]
     protocol: Protocol,
-    /// What separates messages over TCP and TLS (RFC 6587). Default: `octet_counting`.
+    /// Message framing for TCP and TLS (RFC 6587). Default: `octet_counting`.
     framing: Option<Framing>,
-    /// Content of the messages. Default: `json`, the document of `webhook` or `file`.
+    /// Message format. Default: `json`, the same document that `webhook` and `file` use.
     #[serde(default)]
     format: Format,
-    /// Default: `local0`. The severity is the priority of the alert.
+    /// Syslog facility. The severity comes from the alert's priority. Default: `local0`.
     #[serde(default)]
     facility: Facility,
-    /// APP-NAME, which servers also call tag or program name. Default: `tiercel`.
+    /// The APP-NAME field, also known as the tag or program name. Default: `tiercel`.
     app_name: Option<String>,
 }
 
@@ -48,14 +48,14 @@ impl ReceiverConfig for SyslogConfig {
             app_name,
         } = self;
 
-        // RFC 5424 limits the name of an application to 48 printable ASCII characters.
+        // RFC 5424 limits APP-NAME to 48 printable ASCII characters.
         let app_name = app_name.unwrap_or_else(|| "tiercel".to_owned());
         if !(1..=48).contains(&app_name.len())
             || !app_name.bytes().all(|byte| byte.is_ascii_graphic())
         {
             return Err(OptionError {
                 key: "app_name",
-                reason: "expected one word of at most 48 letters".to_owned(),
+                reason: "expected 1 to 48 printable ASCII characters with no spaces".to_owned(),
             });
         }
         if protocol == Protocol::Udp && framing.is_some() {

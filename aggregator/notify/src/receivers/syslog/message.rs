@@ -1,4 +1,4 @@
-//! One syslog message (RFC 5424).
+//! Syslog message formatting (RFC 5424).
 
 use schemars::JsonSchema;
 use serde::Deserialize;
@@ -7,10 +7,10 @@ use tiercel_state::{UnixMillis, rfc3339};
 
 use super::cef;
 
-/// Longest HOSTNAME.
+/// Maximum length of the HOSTNAME field.
 const HOSTNAME_CHARS_MAX: usize = 255;
 
-/// Content of a message.
+/// Message body format.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 #[schemars(inline)]
@@ -22,7 +22,7 @@ pub(super) enum Format {
     Cef,
 }
 
-/// Facility; the number is its code.
+/// Syslog facility.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 #[schemars(inline)]
@@ -60,23 +60,27 @@ impl Layout {
         let time = rfc3339(UnixMillis(alert.time.0 / 1_000_000));
         format!(
             "<{priority}>1 {time} {} {} - - - {content}",
-            hostname(&alert.hostname),
+            sanitize_hostname(&alert.hostname),
             self.app_name
         )
     }
 }
 
-/// Returns the field HOSTNAME for the name that a host has reported. Spaces and other invisible
-/// characters are replaced, because they would begin another field.
-fn hostname(name: &str) -> String {
-    let graphic = |character: char| {
+/// Converts a reported hostname to a HOSTNAME field. Spaces and non-printable characters are
+/// replaced because they would start a new field.
+fn sanitize_hostname(name: &str) -> String {
+    let sanitize = |character: char| {
         if character.is_ascii_graphic() {
             character
         } else {
             '_'
         }
     };
-    let name: String = name.chars().take(HOSTNAME_CHARS_MAX).map(graphic).collect();
+    let name: String = name
+        .chars()
+        .take(HOSTNAME_CHARS_MAX)
+        .map(sanitize)
+        .collect();
     if name.is_empty() {
         "-".to_owned()
     } else {

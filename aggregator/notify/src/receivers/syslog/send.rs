@@ -15,13 +15,13 @@ use crate::message::document;
 use crate::receivers::endpoint::Endpoint;
 use crate::{Archive, DeliveryError, Notifier, Receiver, RejectedAlert};
 
-/// Time limit of a batch.
+/// Timeout for a batch.
 const TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Largest content of a UDP datagram over IPv4.
+/// Maximum UDP payload over IPv4.
 const DATAGRAM_BYTES_MAX: usize = 65_507;
 
-/// How messages are sent.
+/// Transport protocol.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 #[schemars(inline)]
@@ -39,13 +39,13 @@ pub(super) enum Protocol {
 #[serde(rename_all = "snake_case")]
 #[schemars(inline)]
 pub(super) enum Framing {
-    /// Its length is before each message.
+    /// Prefix each message with its length.
     OctetCounting,
-    /// A line break is after each message.
+    /// End each message with a newline.
     LineBreak,
 }
 
-/// Sends to one server.
+/// A syslog client.
 #[derive(Debug)]
 pub(super) struct Syslog {
     pub(super) server: Endpoint,
@@ -62,9 +62,8 @@ impl Syslog {
         }
     }
 
-    /// Sends a batch over its own connection. Syslog has no acknowledgements, so the end of the
-    /// connection serves as one: the server closes it after reading everything, and resets it
-    /// otherwise.
+    /// Sends a batch over a new connection. Syslog has no acks, so a clean close serves as one: the
+    /// server closes the connection after reading everything, and resets it otherwise.
     async fn send_stream(&self, messages: &[String]) -> Result<(), DeliveryError> {
         let connect = async { self.server.encrypt(self.server.connect().await?).await };
         let mut stream = connect
@@ -73,21 +72,21 @@ impl Syslog {
 
         let frame = |message: &String| match self.framing {
             Framing::OctetCounting => format!("{} {message}", message.len()),
-            // A line break in a command line could otherwise forge a message.
+            // A newline in a command line could otherwise be used to forge a message.
             Framing::LineBreak => message.replace(['\n', '\r'], " ") + "\n",
         };
         let frames: String = messages.iter().map(frame).collect();
 
-        let sent = async {
+        let transfer = async {
             stream.write_all(frames.as_bytes()).await?;
             stream.shutdown().await?;
             tokio::io::copy(&mut stream, &mut tokio::io::sink()).await
         };
-        match sent.await {
+        match transfer.await {
             Ok(_) => Ok(()),
-            // Many servers close the connection without the `close_notify` of TLS.
+            // Many servers close the connection without a TLS `close_notify`.
             Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => Ok(()),
-            Err(error) => Err(self.server.failed(true, error)),
+            Err(error) => Err(self.server.send_error(true, error)),
         }
     }
 

@@ -1,4 +1,4 @@
-//! Messages as rsyslog receives them.
+//! Tests against a real rsyslog server.
 
 use std::fs;
 use std::path::Path;
@@ -13,15 +13,15 @@ use tiercel_state::ArchiveAlert;
 use super::message::{Facility, Format, Layout};
 use super::send::{Protocol, Syslog};
 use crate::receivers::endpoint::Endpoint;
-use crate::testing::{Server, certify, free_port};
+use crate::testing::{Server, free_port, write_self_signed_cert};
 use crate::{Archive, DeliveryError, Notifier, examples};
 
-/// Starts rsyslog with UDP, TCP or TLS. It writes facility, severity, host, program and text of
-/// each message.
+/// Starts rsyslog with a UDP, TCP or TLS input. It logs each message's facility, severity, host,
+/// program and text.
 fn start(directory: &TempDir, port: u16, protocol: Protocol) -> Option<Server> {
     let path = directory.path().display();
     let input = match protocol {
-        // The server also listens on TCP, because `Server::start` waits for a TCP connection.
+        // Also listen on TCP, because `Server::start` waits for a TCP connection.
         Protocol::Udp => format!(
             "module(load=\"imudp\")\ninput(type=\"imudp\" rcvbufSize=\"8m\" address=\"127.0.0.1\" port=\"{port}\")\nmodule(load=\"imtcp\")\ninput(type=\"imtcp\" address=\"127.0.0.1\" port=\"{port}\")"
         ),
@@ -53,7 +53,7 @@ fn start(directory: &TempDir, port: u16, protocol: Protocol) -> Option<Server> {
 
 fn directory() -> TempDir {
     let directory = tempfile::tempdir().unwrap();
-    certify(directory.path());
+    write_self_signed_cert(directory.path());
     directory
 }
 
@@ -80,8 +80,7 @@ fn syslog(directory: &TempDir, port: u16, protocol: Protocol) -> Syslog {
     }
 }
 
-/// Waits for a number of messages from us.
-async fn messages(directory: &Path, count: usize) -> Vec<String> {
+async fn wait_for_messages(directory: &Path, count: usize) -> Vec<String> {
     let deadline = Instant::now() + Duration::from_secs(20);
     loop {
         let text = fs::read_to_string(directory.join("messages")).unwrap_or_default();
@@ -99,25 +98,25 @@ async fn messages(directory: &Path, count: usize) -> Vec<String> {
 
 /// Tests `syslog` against a real server (rsyslog).
 #[tokio::test]
-async fn every_protocol_delivers_complete_batches_also_after_a_restart_with_server() {
+async fn all_protocols_deliver_and_survive_restart_with_server() {
     for protocol in [Protocol::Udp, Protocol::Tcp, Protocol::Tls] {
         let (directory, port) = (directory(), free_port());
         let syslog = syslog(&directory, port, protocol);
         let batch: Vec<ArchiveAlert> = (1..=1000).map(examples::archived).collect();
 
-        // The server does not run yet.
+        // The server isn't running yet.
         let error = syslog.store(&batch).await.unwrap_err();
         assert!(
             matches!(error, DeliveryError::Retryable { .. }),
             "{protocol:?}: {error}"
         );
 
-        // Once the server runs, every alert arrives in order, with the end of its JSON.
+        // Once the server is up, every alert arrives intact and in order.
         let Some(server) = start(&directory, port, protocol) else {
             return;
         };
         assert_eq!(syslog.store(&batch).await.unwrap(), []);
-        let lines = messages(directory.path(), batch.len()).await;
+        let lines = wait_for_messages(directory.path(), batch.len()).await;
         assert_eq!(lines.len(), batch.len(), "{protocol:?}");
         for (alert, line) in batch.iter().zip(&lines) {
             let id = format!("\"alert_id\":\"{}\"", alert.alert_id);
@@ -127,7 +126,7 @@ async fn every_protocol_delivers_complete_batches_also_after_a_restart_with_serv
             );
         }
 
-        // Sending fails while the server is down, and works again after its restart.
+        // Sending fails while the server is down and recovers after a restart.
         drop(server);
         syslog.store(&batch[..1]).await.unwrap_err();
         let Some(_server) = start(&directory, port, protocol) else {
@@ -135,7 +134,9 @@ async fn every_protocol_delivers_complete_batches_also_after_a_restart_with_serv
         };
         syslog.deliver(&examples::finding()).await.unwrap();
         assert_eq!(
-            messages(directory.path(), batch.len() + 1).await.len(),
+            wait_for_messages(directory.path(), batch.len() + 1)
+                .await
+                .len(),
             batch.len() + 1,
             "{protocol:?}"
         );
@@ -143,29 +144,29 @@ async fn every_protocol_delivers_complete_batches_also_after_a_restart_with_serv
 }
 
 #[tokio::test]
-async fn alert_that_does_not_fit_into_a_datagram_is_rejected() {
+async fn rejects_alert_too_large_for_udp() {
     let alert = examples::archived(1);
-    let long = Alert {
+    let oversized = Alert {
         output: "x".repeat(70_000).into(),
         ..(*alert.alert).clone()
     };
-    let long = ArchiveAlert {
-        alert: long.into(),
+    let oversized = ArchiveAlert {
+        alert: oversized.into(),
         ..alert
     };
     let rejected = syslog(&directory(), free_port(), Protocol::Udp)
-        .store(std::slice::from_ref(&long))
+        .store(std::slice::from_ref(&oversized))
         .await
         .unwrap();
     assert_eq!(rejected.len(), 1);
-    assert_eq!(rejected[0].alert_id, long.alert_id.to_string());
+    assert_eq!(rejected[0].alert_id, oversized.alert_id.to_string());
 }
 
 #[test]
-fn texts_cannot_add_fields() {
+fn alert_text_cannot_inject_fields() {
     let alert = examples::archived(1).alert;
 
-    // The text has the separators of CEF, and the host name tries to start a new syslog message.
+    // The text contains CEF separators, and the hostname tries to start a new syslog message.
     let text = "a|b\\c=d\ne";
     let alert = Alert {
         rule: text.into(),
@@ -178,8 +179,6 @@ fn texts_cannot_add_fields() {
         ..(*alert).clone()
     };
 
-    // `render` also takes the ID of the alert and its JSON document, for which placeholders will
-    // do.
     let json = Layout {
         facility: Facility::Authpriv,
         app_name: "tiercel".to_owned(),
@@ -194,17 +193,16 @@ fn texts_cannot_add_fields() {
     .render(&alert, "id", String::new())
     .replace(env!("CARGO_PKG_VERSION"), "VERSION");
 
-    // Each format stays on one line, in which the separators are escaped or replaced. The number in
-    // `<84>` is the facility times 8 plus the severity, which is 4 for a warning. The facility
-    // `authpriv` is 10, and `local7` is 23. After the version, time, host and program, the dashes
-    // stand for three unused fields of syslog.
+    // Both formats stay on one line, with separators escaped or replaced. The PRI value is the
+    // facility (10 for `authpriv`, 23 for `local7`) times 8, plus the severity (4 for a warning).
+    // The three dashes are unused syslog fields.
     expect![[r#"
         <84>1 2026-11-23T10:33:53.419Z web_1_<0> tiercel - - - {}
         <188>1 2026-11-23T10:33:53.419Z web_1_<0> Falco - - - CEF:0|Tiercel|Tiercel|VERSION|a\|b\\c=d e|a\|b\\c=d e|5|externalId=id start=1795430033419 cat=syscall dvchost=web 1\n<0> msg=a|b\\c\=d\ne tags=T1555,host proc_args_1_=a|b\\c\=d\ne sproc=sh"#]].assert_eq(&format!("{json}\n{cef}"));
 }
 
 #[tokio::test]
-async fn messages_can_end_with_line_breaks() {
+async fn supports_line_break_framing() {
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let options = format!(
         "address: '{}', framing: line_break",
@@ -219,8 +217,8 @@ async fn messages_can_end_with_line_breaks() {
         text
     };
     let alerts = [1, 2].map(crate::examples::archived);
-    let (stored, text) = tokio::join!(archive.store(&alerts), receive);
-    assert_eq!(stored.unwrap(), []);
+    let (result, text) = tokio::join!(archive.store(&alerts), receive);
+    assert_eq!(result.unwrap(), []);
     let lines: Vec<_> = text
         .split_inclusive('\n')
         .map(|line| line.starts_with('<') && line.ends_with("}\n"))

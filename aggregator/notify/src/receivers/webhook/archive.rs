@@ -1,4 +1,4 @@
-//! Posts every alert in order, for programs such as response engines.
+//! Posts every alert in order, for integrations such as response engines.
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
@@ -8,24 +8,23 @@ use super::destination::Destination;
 use super::message::{Request, Signer};
 use crate::DeliveryError;
 use crate::message::{Template, parse};
-use crate::receivers::batches::{Item, ItemError, Service, documents, uuid};
+use crate::receivers::batches::{Item, ItemError, Service, join_documents, uuid};
 
 #[derive(Debug)]
 pub(crate) struct AlertWebhook {
     pub(crate) destination: Destination,
     pub(crate) signer: Option<Signer>,
-    /// A template whose result is sent instead of the JSON document of each alert.
+    /// A template that replaces each alert's JSON document.
     pub(crate) body: Option<Template>,
-    /// Alerts in one request. With more than one, the body is always an array.
+    /// Alerts per request. If greater than 1, the body is always an array.
     pub(crate) batch_size: usize,
 }
 
 impl Service for AlertWebhook {
-    /// This is below the default limit of nginx for a body.
+    /// Below nginx's default body size limit.
     const BYTES_MAX: usize = 900 << 10;
-    /// A new webhook gets no earlier alerts: a response engine would act on the attacks of last
-    /// month.
-    const GETS_EARLIER_ALERTS: bool = false;
+    /// Don't backfill a new webhook, or a response engine would act on last month's attacks.
+    const WANTS_BACKFILL: bool = false;
 
     fn target(&self) -> String {
         self.destination.client.target()
@@ -35,8 +34,7 @@ impl Service for AlertWebhook {
         self.batch_size
     }
 
-    /// Posts the items in one request. They succeed or fail together, so the list of failed items
-    /// is always empty.
+    /// Posts the items in one request, so there are no per-item errors.
     fn send<'a>(
         &'a self,
         items: &'a [Item],
@@ -51,10 +49,9 @@ impl Service for AlertWebhook {
                 source: error.into(),
             })?;
 
-            // The body is a JSON array, or the only document if `batch_size` is 1.
-            let body = documents(&bodies, self.batch_size);
+            let body = join_documents(&bodies, self.batch_size);
 
-            // The ID of the request derives from its alerts, so a repeated request has the same ID.
+            // Derive the request ID from the alert IDs so that it is stable across retries.
             let ids: Vec<_> = items.iter().map(|item| &*item.id).collect();
             let id = uuid(&ids.join(","));
             let now = SystemTime::now()

@@ -1,4 +1,4 @@
-//! Options of `webhook`.
+//! Webhook receiver configuration.
 
 use std::fs;
 use std::num::NonZeroUsize;
@@ -11,14 +11,14 @@ use tiercel_http_client::{HttpOptions, OptionError};
 use super::archive::AlertWebhook;
 use super::destination::Destination;
 use super::message::Signer;
-use super::send::{Notifications, Webhook};
+use super::send::{NotificationBody, Webhook};
 use crate::message::{Globals, Markup, MessageTemplates, Template};
 use crate::options::{BuiltReceiver, Context, Mode, ReceiverConfig};
 use crate::receivers::batches::{BatchReceiver, request_size};
 use crate::receivers::google::IdTokenOptions;
 
-/// Headers of every notification.
-const OWN_HEADERS: [&str; 6] = [
+/// Headers that the receiver sets itself.
+const RESERVED_HEADERS: [&str; 6] = [
     "content-type",
     "webhook-id",
     "webhook-timestamp",
@@ -27,32 +27,32 @@ const OWN_HEADERS: [&str; 6] = [
     "x-possible-duplicate",
 ];
 
-/// Posts JSON to a URL. For programs such as response engines, set `mode: archive`: they then get
-/// every alert in order, from the time at which the receiver is added.
+/// Posts JSON to a URL. For integrations such as response engines, set `mode: archive` to send
+/// every alert in order, starting when the receiver is added.
 #[derive(Debug, Default, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct WebhookConfig {
-    /// File with the secret that signs requests, as in Standard Webhooks. For a rotation, it can
-    /// contain the new and the old secret on two lines.
+    /// File that contains the Standard Webhooks signing secret. To rotate the secret, put the new
+    /// and old values on separate lines.
     pub(super) secret_file: Option<PathBuf>,
-    /// Template for the JSON body, for example `{"text": {{ text }}}`. Default: the alert as Falco
-    /// prints it, with an object `tiercel`. The keys of this document are variables, and without
-    /// `mode: archive` also `title`, `text`, `fields`, `color`, `link`, `links`, `alert` (the
-    /// document) and `alerts` (those of the findings of a group).
+    /// JSON body template, such as `{"text": {{ text }}}`. Default: the alert in Falco's format,
+    /// plus a `tiercel` object. Each key in that document is available as a variable. In `notify`
+    /// mode, you can also use `title`, `text`, `fields`, `color`, `link`, `links`, `alert` (the
+    /// whole document) and `alerts` (one document per finding in the group).
     pub(super) body: Option<String>,
-    /// Template for the variable `title` of `body`.
+    /// Template for the `title` variable in `body`.
     pub(super) title: Option<String>,
-    /// Template for the variable `text` of `body`.
+    /// Template for the `text` variable in `body`.
     pub(super) text: Option<String>,
-    /// Format in which the service reads texts. The variables `title`, `text`, `fields`, `output`,
-    /// `output_fields` and `hostname` of `body` are escaped for it, so that a command line cannot
-    /// add links; `alert` and `alerts` are not. Default: `plain`.
+    /// Markup language that the service renders. The `title`, `text`, `fields`, `output`,
+    /// `output_fields` and `hostname` variables in `body` are escaped accordingly, so a command
+    /// line can't inject links. `alert` and `alerts` are not escaped. Default: `plain`.
     pub(super) markup: Option<Markup>,
-    /// With `mode: archive`: the most alerts in one request, up to 1000. Above 1, the body is an
-    /// array. Default: 1.
+    /// Maximum number of alerts per request in `archive` mode, up to 1000. If greater than 1, the
+    /// body is an array. Default: 1.
     pub(super) batch_size: Option<NonZeroUsize>,
-    /// Sends an ID token of Google, as Cloud Run and Cloud Run functions require. Can have
-    /// `audience` and `credentials_file`.
+    /// Authenticates with a Google ID token, as required by Cloud Run and Cloud Run functions.
+    /// Accepts `audience` and `credentials_file`.
     pub(super) google_id_token: Option<IdTokenOptions>,
 }
 
@@ -64,14 +64,14 @@ impl ReceiverConfig for WebhookConfig {
     type Shared = HttpOptions;
 
     fn build(self, http: HttpOptions, context: &Context<'_>) -> Result<BuiltReceiver, OptionError> {
-        let keys_of_other_mode = match context.mode {
+        let inapplicable_keys = match context.mode {
             Mode::Notify => vec![("batch_size", self.batch_size.is_some())],
             Mode::Archive => self.message_keys().collect(),
         };
-        if let Some((key, _)) = keys_of_other_mode.into_iter().find(|(_, is_set)| *is_set) {
+        if let Some((key, _)) = inapplicable_keys.into_iter().find(|(_, is_set)| *is_set) {
             return Err(OptionError {
                 key,
-                reason: "has no effect in this mode; remove it, or change `mode`".to_owned(),
+                reason: "has no effect in this mode; remove it or change `mode`".to_owned(),
             });
         }
 
@@ -105,10 +105,10 @@ impl WebhookConfig {
         self,
         http: &HttpOptions,
         external_url: Option<&str>,
-    ) -> Result<Webhook<Notifications>, OptionError> {
+    ) -> Result<Webhook<NotificationBody>, OptionError> {
         let destination = self.destination(http)?;
         let signer = self.signer()?;
-        let body = Notifications {
+        let body = NotificationBody {
             signer,
             templates: self.templates(external_url)?,
             updates: None,
@@ -118,7 +118,7 @@ impl WebhookConfig {
     }
 
     fn destination(&self, http: &HttpOptions) -> Result<Destination, OptionError> {
-        let client = http.client(&OWN_HEADERS)?;
+        let client = http.client(&RESERVED_HEADERS)?;
         let id_tokens = self
             .google_id_token
             .clone()
@@ -146,15 +146,15 @@ impl WebhookConfig {
                 None => Ok(None),
                 Some((key, _)) => Err(OptionError {
                     key,
-                    reason: "expected `body`, which uses it".to_owned(),
+                    reason: "requires `body`".to_owned(),
                 }),
             };
         };
 
-        let texts = [self.title.as_deref(), self.text.as_deref()];
+        let title_and_text = [self.title.as_deref(), self.text.as_deref()];
         MessageTemplates::compile(
             body,
-            texts,
+            title_and_text,
             &Globals::default(),
             self.markup.unwrap_or_default(),
             external_url,
@@ -162,7 +162,7 @@ impl WebhookConfig {
         .map(Some)
     }
 
-    /// The keys for the body of a notification, each with whether it is set.
+    /// Returns the notification-only keys and whether each is set.
     fn message_keys(&self) -> impl Iterator<Item = (&'static str, bool)> {
         [
             ("title", self.title.is_some()),

@@ -1,4 +1,4 @@
-//! The URL of a webhook or preset, and what its responses mean.
+//! Sends webhook and preset requests and interprets the responses.
 
 use anyhow::anyhow;
 use serde_json::{Value, json};
@@ -9,7 +9,7 @@ use crate::DeliveryError;
 use crate::message::Template;
 use crate::receivers::google::IdTokenSource;
 
-/// Limit for an error that a service reports.
+/// Error messages from the service are truncated to this length.
 const ERROR_CHARS_MAX: usize = 200;
 
 #[derive(Debug)]
@@ -17,14 +17,14 @@ pub(crate) struct Destination {
     pub(crate) client: HttpClient,
     pub(crate) content_type: String,
     pub(crate) id_tokens: Option<IdTokenSource>,
-    /// A template that extracts the error from a response with status 2xx; an empty result means
-    /// success. Without this template the API is unknown, and responses are not read.
+    /// A template that extracts the error from a 2xx response. Empty output means success. If
+    /// `None`, the API is unknown and response bodies are ignored.
     pub(crate) error: Option<Template>,
 }
 
 impl Destination {
-    /// Sends a request once, and returns the JSON of the response, or null. An error that the
-    /// service reports in the body is a permanent rejection, like status 400.
+    /// Sends a request once and returns the response JSON, or null. An error reported in the body
+    /// is a permanent rejection, like a 400.
     pub(super) async fn send(&self, mut request: RequestBuilder) -> Result<Value, DeliveryError> {
         if let Some(tokens) = &self.id_tokens {
             let token = tokens.get().await;
@@ -43,8 +43,7 @@ impl Destination {
         self.check_response(&text, error_template)
     }
 
-    /// Parses the body of a response with status 2xx, and fails if it shows that the request
-    /// failed. `error_template` renders the reason of such a failure, and nothing for a success.
+    /// Parses a 2xx response body and fails if it reports an error.
     fn check_response(
         &self,
         text: &str,
@@ -53,7 +52,8 @@ impl Destination {
         if is_web_page(text) {
             let target = self.client.target();
             let error = anyhow!(
-                "{target} returned a web page; check the path of the URL, and proxies with a login"
+                "{target} returned a web page; check the URL path and whether a proxy requires a \
+                 login"
             );
             let may_have_arrived = false;
             return Err(DeliveryError::retryable(may_have_arrived, error));
@@ -75,7 +75,7 @@ impl Destination {
         let error: String = error
             .trim()
             .chars()
-            .filter(|letter| !letter.is_control())
+            .filter(|c| !c.is_control())
             .take(ERROR_CHARS_MAX)
             .collect();
 
@@ -90,7 +90,7 @@ impl Destination {
 
 fn is_web_page(text: &str) -> bool {
     const DOCTYPE: &str = "<!doctype html";
-    let start: String = text.trim_start().chars().take(DOCTYPE.len()).collect();
-    let start = start.to_ascii_lowercase();
-    start == DOCTYPE || start.starts_with("<html")
+    let prefix: String = text.trim_start().chars().take(DOCTYPE.len()).collect();
+    let prefix = prefix.to_ascii_lowercase();
+    prefix == DOCTYPE || prefix.starts_with("<html")
 }

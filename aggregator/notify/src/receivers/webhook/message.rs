@@ -1,5 +1,5 @@
-//! The headers of a request. They follow Standard Webhooks (https://www.standardwebhooks.com), with
-//! the attempt in addition.
+//! Request headers, following Standard Webhooks (https://www.standardwebhooks.com), plus our own
+//! retry headers.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -8,13 +8,13 @@ use tiercel_http_client::header::{HeaderMap, HeaderName, HeaderValue};
 
 use tiercel_state::Notification;
 
-/// A secret with this prefix is encoded in base64.
+/// Marks a base64-encoded secret.
 const ENCODED_SECRET_PREFIX: &str = "whsec_";
 
 /// Shorter secrets can be guessed. Standard Webhooks recommends 24 to 64 bytes.
 const SECRET_BYTES_MIN: usize = 16;
 
-/// During a rotation, the new and the old secret are in use.
+/// Both the new and old secrets are active during rotation.
 const SECRETS_MAX: usize = 2;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -24,7 +24,7 @@ pub(super) struct Request {
 }
 
 impl Request {
-    /// Adds the headers of this attempt to a body.
+    /// Builds the request for one delivery attempt.
     pub(super) fn new(
         notification: &Notification,
         body: String,
@@ -63,30 +63,30 @@ impl Request {
 
     fn set(&mut self, name: &'static str, value: String) {
         let value =
-            HeaderValue::try_from(value).expect("ids, numbers and base64 are visible ASCII");
+            HeaderValue::try_from(value).expect("IDs, numbers and base64 are visible ASCII");
         self.headers.insert(HeaderName::from_static(name), value);
     }
 }
 
-/// Signs with each secret in use, so that the receiver can be switched at any time.
+/// Signs with every active secret, so the endpoint can switch secrets at any time.
 #[derive(Debug)]
 pub(crate) struct Signer {
     keys: Vec<hmac::Key>,
 }
 
-/// Why the signing secrets are invalid. The error never contains a secret.
+/// An error parsing the signing secrets. Never contains a secret.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum SigningKeyError {
     #[error("expected one secret, or two during a rotation; found {0}")]
     Count(usize),
-    #[error("the secret after `whsec_` is not base64")]
+    #[error("the secret after `whsec_` is not valid base64")]
     NotBase64,
     #[error("expected a secret of at least {SECRET_BYTES_MIN} bytes, found {0}")]
     TooShort(usize),
 }
 
 impl Signer {
-    /// Parses secrets, one per line: `whsec_` and base64, or plain text.
+    /// Parses one secret per line, either as plain text or as `whsec_` followed by base64.
     pub(super) fn parse(text: &str) -> Result<Self, SigningKeyError> {
         let secrets = text.lines().map(str::trim).filter(|line| !line.is_empty());
         let keys = secrets.map(parse_key).collect::<Result<Vec<_>, _>>()?;
@@ -120,24 +120,24 @@ mod tests {
     use super::*;
 
     #[test]
-    fn signature_of_the_specification_is_reproduced() {
-        // The example of the Standard Webhooks specification.
+    fn signature_matches_spec_example() {
+        // Test vector from the Standard Webhooks specification.
         let signer = Signer::parse("whsec_MfKQ9r8GKYqrTwjUPD8ILPZIo2LaLaSw\n").unwrap();
-        let signed = "msg_p5jXN8AQM9LWM0D4loKWxJek.1614265330.{\"test\": 2432232314}";
+        let payload = "msg_p5jXN8AQM9LWM0D4loKWxJek.1614265330.{\"test\": 2432232314}";
         assert_eq!(
-            signer.sign(signed),
+            signer.sign(payload),
             "v1,g0hM9SsE+OTPJTGt/tmIKtSyZlE3uFJELVlNIOLJ1OE="
         );
     }
 
     #[test]
-    fn two_secrets_give_two_signatures() {
+    fn signs_with_each_secret() {
         let signer = Signer::parse("0123456789abcdef\n\nfedcba9876543210\n").unwrap();
         assert_eq!(signer.sign("x").split(' ').count(), 2);
     }
 
     #[test]
-    fn invalid_secrets_are_rejected_without_showing_them() {
+    fn rejects_invalid_secrets_without_leaking_them() {
         for text in [
             "",
             "\n\n",

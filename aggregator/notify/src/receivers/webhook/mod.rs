@@ -1,4 +1,4 @@
-//! Posts each notification as JSON to a URL. Headers identify, sign and count the attempts.
+//! Posts each notification to a URL as JSON. Headers carry the ID, signature and attempt number.
 
 mod archive;
 mod config;
@@ -12,5 +12,5 @@ mod updates;
 pub(crate) use archive::AlertWebhook;
 pub(crate) use config::WebhookConfig;
 pub(crate) use destination::Destination;
-pub(crate) use send::{Notifications, Webhook};
+pub(crate) use send::{NotificationBody, Webhook};
 pub(crate) use updates::{UpdateOptions, Updates};

@@ -1,4 +1,4 @@
-//! Posts a notification once.
+//! Makes a single attempt to post a notification.
 
 use std::fmt;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -16,7 +16,7 @@ use super::updates::Updates;
 use crate::message::{Alerts, MessageTemplates, Template, document};
 use crate::{Archive, DeliveryError, Notifier, Receiver, RejectedAlert};
 
-/// Posts to one URL what `B` renders: notifications, or batches of alerts.
+/// Posts to a URL. `B` renders the body from either a notification or a batch of alerts.
 #[derive(Debug)]
 pub(crate) struct Webhook<B> {
     pub(crate) destination: Destination,
@@ -25,10 +25,10 @@ pub(crate) struct Webhook<B> {
 
 /// Renders and signs notifications.
 #[derive(Debug)]
-pub(crate) struct Notifications {
+pub(crate) struct NotificationBody {
     pub(crate) signer: Option<Signer>,
-    /// The templates for the body. If there are none, or if they fail, the body is the JSON
-    /// document of the notification.
+    /// Body templates. If they are unset or fail to render, the body falls back to the
+    /// notification's JSON document.
     pub(crate) templates: Option<MessageTemplates>,
     pub(crate) updates: Option<Updates>,
     pub(crate) webhook_key: Option<hmac::Key>,
@@ -44,7 +44,7 @@ impl<B: fmt::Debug + Send + Sync> Receiver for Webhook<B> {
     }
 }
 
-impl Webhook<Notifications> {
+impl Webhook<NotificationBody> {
     async fn request(
         &self,
         request: RequestBuilder,
@@ -55,7 +55,7 @@ impl Webhook<Notifications> {
             .unwrap_or_default()
             .as_secs();
 
-        let Notifications {
+        let NotificationBody {
             signer, templates, ..
         } = &self.body;
         let body = templates
@@ -69,7 +69,7 @@ impl Webhook<Notifications> {
             .await
     }
 
-    /// Changes the earlier message about the finding.
+    /// Updates the existing message for the finding.
     async fn update(
         &self,
         updates: &Updates,
@@ -80,17 +80,21 @@ impl Webhook<Notifications> {
         let url = url.map_err(|error| DeliveryError::Permanent {
             source: error.into(),
         })?;
-        let first = outside_thread(notification);
-        self.request(client.post_to(url), &first).await.map(drop)
+        let thread_root = without_thread(notification);
+        self.request(client.post_to(url), &thread_root)
+            .await
+            .map(drop)
     }
 
     /// Sends a new message, in a thread if the notification has one, and returns its reference.
     async fn create(&self, notification: &Notification) -> Result<Option<Text>, DeliveryError> {
-        let new = Notification {
+        let new_message = Notification {
             reference: None,
             ..notification.clone()
         };
-        let response = self.request(self.destination.client.post(), &new).await?;
+        let response = self
+            .request(self.destination.client.post(), &new_message)
+            .await?;
         Ok(self
             .body
             .updates
@@ -99,39 +103,38 @@ impl Webhook<Notifications> {
     }
 }
 
-/// Returns a copy of the notification that is not a reply in a thread.
-fn outside_thread(notification: &Notification) -> Notification {
+/// Returns a copy of the notification as a top-level message.
+fn without_thread(notification: &Notification) -> Notification {
     Notification {
         thread: None,
         ..notification.clone()
     }
 }
 
-impl Notifier for Webhook<Notifications> {
-    /// Updates the earlier message, replies in its thread, or sends a new message. Returns the
-    /// reference that later notifications about the finding will use. After a reply, that remains
-    /// the first message of the thread.
+impl Notifier for Webhook<NotificationBody> {
+    /// Updates the existing message, replies in its thread, or sends a new message. Returns the
+    /// reference for later notifications about the finding. After a reply, the reference still
+    /// points to the thread's first message.
     fn deliver<'a>(
         &'a self,
         notification: &'a Notification,
     ) -> BoxFuture<'a, Result<Option<Text>, DeliveryError>> {
         Box::pin(async {
-            // A service without `updates` can neither change a message nor reply to it.
+            // Without `updates`, the service supports neither edits nor replies.
             let Some(updates) = &self.body.updates else {
-                return self.create(&outside_thread(notification)).await;
+                return self.create(&without_thread(notification)).await;
             };
 
-            // `reference` identifies an earlier message about the finding. That message is updated,
-            // if the service can do that. `is_alert` tells a new alert from a change of the status,
-            // such as an acknowledgement.
+            // If the finding already has a message and the service supports this update, edit that
+            // message.
             let is_alert = notification.event == NotificationEvent::Alert;
             if notification.reference.is_some() && updates.supports(notification) {
                 match self.update(updates, notification).await {
-                    // The message was deleted or is too old to be changed, so a new one is sent.
+                    // The message was deleted or is too old to edit, so send a new one.
                     Err(DeliveryError::Permanent { .. }) if is_alert => {}
 
-                    // The message is updated, and the change also gets a reply in its thread.
-                    Ok(()) if updates.has_reply(notification) => {
+                    // Also announce the update in the thread.
+                    Ok(()) if updates.should_reply(notification) => {
                         return self
                             .create(notification)
                             .await
@@ -141,16 +144,16 @@ impl Notifier for Webhook<Notifications> {
                 }
             }
 
-            // Without an update, try a reply in the thread. If the service rejects the reply, send
-            // a message outside the thread.
-            if updates.has_reply(notification) {
+            // Nothing was updated, so try replying in the thread. Fall back to a top-level message
+            // if the reply is rejected.
+            if updates.should_reply(notification) {
                 match self.create(notification).await {
                     Err(DeliveryError::Permanent { .. }) => {}
                     result => return result.map(|_| notification.thread.clone()),
                 }
             }
 
-            self.create(&outside_thread(notification)).await
+            self.create(&without_thread(notification)).await
         })
     }
 
@@ -173,7 +176,7 @@ impl Notifier for Webhook<Notifications> {
     }
 }
 
-/// A webhook as an archive: its template renders a whole batch, which is the variable `alerts`.
+/// In archive mode, the template renders a whole batch from the `alerts` variable.
 impl Archive for Webhook<Template> {
     fn store<'a>(
         &'a self,

@@ -1,4 +1,4 @@
-//! Requests and responses over real sockets.
+//! Webhook tests over real sockets.
 
 use std::fs;
 use std::sync::{Arc, Mutex};
@@ -11,12 +11,12 @@ use tiercel_http_client::HttpOptions;
 use tiercel_state::{LinkKey, Notification, NotificationEvent};
 
 use super::WebhookConfig;
-use super::send::{Notifications, Webhook};
+use super::send::{NotificationBody, Webhook};
 use crate::message::document;
 use crate::{DeliveryError, DeliveryGuarantee, Notifier, Receivers, examples, testing};
 
-/// Requests that arrived: headers that interest us, and the body.
-type Seen = Arc<Mutex<Vec<(Vec<(String, String)>, String)>>>;
+/// The headers and body of each received request.
+type RequestLog = Arc<Mutex<Vec<(Vec<(String, String)>, String)>>>;
 
 fn http(url: &str) -> HttpOptions {
     HttpOptions {
@@ -26,32 +26,33 @@ fn http(url: &str) -> HttpOptions {
     }
 }
 
-fn notifier(url: &str) -> Webhook<Notifications> {
+fn notifier(url: &str) -> Webhook<NotificationBody> {
     WebhookConfig::default().notifier(&http(url), None).unwrap()
 }
 
-/// Serves `answer` on a free port and returns its URL.
-fn serve(answer: fn() -> Response) -> (String, Seen) {
-    let seen = Seen::default();
-    let keep = seen.clone();
+/// Starts a server on a free port. Returns its URL and request log.
+fn serve(respond: fn() -> Response) -> (String, RequestLog) {
+    let requests = RequestLog::default();
+    let server_requests = requests.clone();
     let url = testing::serve(0, move |request, body| {
         let headers = request.headers.iter();
         let headers =
             headers.map(|(name, value)| (name.to_string(), value.to_str().unwrap().to_owned()));
-        keep.lock()
+        server_requests
+            .lock()
             .unwrap()
             .push((headers.collect(), body.to_owned()));
-        answer()
+        respond()
     });
-    (format!("{url}/hook?token=hidden"), seen)
+    (format!("{url}/hook?token=hidden"), requests)
 }
 
 #[tokio::test]
-async fn the_endpoint_gets_body_and_headers() {
+async fn sends_body_and_headers() {
     let directory = tempfile::tempdir().unwrap();
     let secret = directory.path().join("secret");
     fs::write(&secret, "0123456789abcdef\n").unwrap();
-    let (url, seen) = serve(|| StatusCode::NO_CONTENT.into_response());
+    let (url, requests) = serve(|| StatusCode::NO_CONTENT.into_response());
     let mut http = http(&url);
     http.headers.insert("X-Team".to_owned(), "blue".to_owned());
     let notifier = WebhookConfig {
@@ -63,7 +64,7 @@ async fn the_endpoint_gets_body_and_headers() {
     notifier.deliver(&examples::finding()).await.unwrap();
 
     // The example notification has the key 0x1234, and is a second attempt that may be a duplicate.
-    let (headers, body) = seen.lock().unwrap().pop().unwrap();
+    let (headers, body) = requests.lock().unwrap().pop().unwrap();
     assert_eq!(body, document::render(&examples::finding()));
     let header = |name: &str| {
         headers
@@ -80,14 +81,14 @@ async fn the_endpoint_gets_body_and_headers() {
     assert_eq!(header("content-type"), Some("application/json"));
     assert_eq!(header("x-team"), Some("blue"));
 
-    // The secret adds a signature. Its time is the present in seconds, so it is later than 2023.
+    // The request is signed, with the current Unix time as its timestamp.
     assert!(header("webhook-timestamp").unwrap().parse::<u64>().unwrap() > 1_700_000_000);
     assert!(header("webhook-signature").unwrap().starts_with("v1,"));
 }
 
 #[tokio::test]
-async fn a_response_decides_about_the_next_attempt() {
-    // A busy endpoint gets a retry after the time that it has asked for.
+async fn status_code_determines_retry() {
+    // A 429 is retried after the `Retry-After` delay.
     let busy = || {
         (
             StatusCode::TOO_MANY_REQUESTS,
@@ -113,7 +114,7 @@ async fn a_response_decides_about_the_next_attempt() {
         "{error:?}"
     );
 
-    // An endpoint that is gone gets no retry.
+    // A 410 is permanent.
     let (url, _) = serve(|| StatusCode::GONE.into_response());
     let error = notifier(&url)
         .deliver(&examples::finding())
@@ -127,7 +128,7 @@ async fn a_response_decides_about_the_next_attempt() {
 
 #[tokio::test]
 async fn body_can_be_a_template() {
-    let (url, seen) = serve(|| StatusCode::NO_CONTENT.into_response());
+    let (url, requests) = serve(|| StatusCode::NO_CONTENT.into_response());
     let config = WebhookConfig {
         title: Some("{{ priority | upper }} {{ rule }}".to_owned()),
         body: Some(r#"{"content": {{ title }}, "url": {{ link }}}"#.to_owned()),
@@ -135,14 +136,14 @@ async fn body_can_be_a_template() {
     };
     let notifier = config.notifier(&http(&url), Some("https://ui")).unwrap();
     notifier.deliver(&examples::finding()).await.unwrap();
-    let (_, body) = seen.lock().unwrap().pop().unwrap();
+    let (_, body) = requests.lock().unwrap().pop().unwrap();
     let expected = r#"{"content": "WARNING Read sensitive file", "url": "https://ui/alerts/5Dw8mHX2wYZfADG6WaEB0l-3-1-42"}"#;
     assert_eq!(body, expected);
 }
 
 #[tokio::test]
-async fn links_with_actions_can_be_omitted_and_updates_are_not_sent() {
-    let (url, seen) = serve(|| StatusCode::NO_CONTENT.into_response());
+async fn action_links_are_optional_and_updates_are_skipped() {
+    let (url, requests) = serve(|| StatusCode::NO_CONTENT.into_response());
     let notification = Notification {
         link_key: Some(LinkKey([7; 32])),
         ..examples::finding()
@@ -167,14 +168,14 @@ async fn links_with_actions_can_be_omitted_and_updates_are_not_sent() {
             .await
             .unwrap();
 
-        // The link to the alert is always sent, and links with actions only if they are enabled.
-        let (_, body) = seen.lock().unwrap().pop().unwrap();
+        // The alert link is always sent. Action links are sent only if enabled.
+        let (_, body) = requests.lock().unwrap().pop().unwrap();
         assert!(
             body.contains("https://ui/alerts/") && body.contains("/actions/") == action_links,
             "{body}"
         );
 
-        // An update of the finding causes no request, because a webhook cannot change a message.
+        // Status updates are skipped, because a plain webhook can't edit messages.
         let update = Notification {
             event: NotificationEvent::Open,
             ..notification.clone()
@@ -186,8 +187,8 @@ async fn links_with_actions_can_be_omitted_and_updates_are_not_sent() {
             .await
             .unwrap();
         assert!(
-            seen.lock().unwrap().is_empty(),
-            "its messages cannot be updated"
+            requests.lock().unwrap().is_empty(),
+            "a plain webhook should not send updates"
         );
     }
 }

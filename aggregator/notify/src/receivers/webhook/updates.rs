@@ -1,4 +1,4 @@
-//! Services that can change what they have received: messages, and incidents with a status.
+//! Support for services that allow editing a message or changing an incident's status.
 
 use std::collections::BTreeMap;
 
@@ -8,31 +8,31 @@ use tiercel_alert::Text;
 use tiercel_http_client::{HttpClient, Url};
 use tiercel_state::Notification;
 
-use crate::message::{Message, Template, TemplateError, event};
+use crate::message::{Message, Template, TemplateError, event_name};
 
-/// Size limit for the reference that identifies a message at the service. Every member stores it.
+/// Maximum size of the reference that identifies a message in the service. Every member stores it.
 const REFERENCE_BYTES_MAX: usize = 256;
 
-/// How a preset describes updates.
+/// A preset's update configuration.
 #[derive(Debug, Clone, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct UpdateOptions {
-    /// What the service gets as an update: `alert` if the finding repeats, and the changes `open`,
-    /// `acknowledged`, `resolved` and `expired`.
+    /// The events that trigger an update: `alert` when the finding recurs, and the status changes
+    /// `open`, `acknowledged`, `resolved` and `expired`.
     on: Vec<String>,
-    /// The URL for updates, relative to the URL for new messages. By default they are the same.
+    /// The update URL, relative to the URL for new messages. Defaults to the same URL.
     #[serde(default)]
     url: String,
-    /// What identifies the message, with JSON pointers into the response to the first request.
+    /// The fields that identify a message, as JSON pointers into the first response.
     #[serde(default)]
     reference: BTreeMap<String, String>,
-    /// Whether messages have threads. What people have to notice is then a reply to the first
-    /// message.
+    /// Whether the service supports threads. If so, updates that need attention are posted as
+    /// replies to the first message.
     #[serde(default)]
     threads: bool,
 }
 
-/// Updates of one service.
+/// [`UpdateOptions`] with the URL template compiled.
 #[derive(Debug)]
 pub(crate) struct Updates {
     options: UpdateOptions,
@@ -51,11 +51,11 @@ impl Updates {
         self.options
             .on
             .iter()
-            .any(|name| name == event(&notification.event))
+            .any(|name| name == event_name(&notification.event))
     }
 
-    /// Whether the notification is sent as a reply in a thread, so that people notice it.
-    pub(super) fn has_reply(&self, notification: &Notification) -> bool {
+    /// Whether to post the notification as a thread reply, so that people notice it.
+    pub(super) fn should_reply(&self, notification: &Notification) -> bool {
         self.options.threads && notification.thread.is_some()
     }
 
@@ -66,12 +66,12 @@ impl Updates {
     ) -> Result<Url, TemplateError> {
         let url = self.url.render(&Message::new(notification, None))?;
         client
-            .url_relative(&url)
+            .resolve_url(&url)
             .ok_or(TemplateError::InvalidUrl(url))
     }
 
-    /// Extracts the reference to a new message from the response. If the response has none, as with
-    /// incoming webhooks, the message cannot be updated.
+    /// Extracts a new message's reference from the response. If it is missing, as with incoming
+    /// webhooks, the message can't be updated.
     pub(super) fn reference(&self, response: &Value) -> Option<Text> {
         let pointers = &self.options.reference;
         if pointers.is_empty() {
