@@ -1,19 +1,27 @@
-//! Configuration of the aggregator: `aggregator.yaml` and environment variables.
+//! Aggregator configuration: `aggregator.yaml` and environment variables.
 //!
-//! The file has two parts. The sections of one node, such as listeners and certificates, are read
-//! at the start and become a [`Config`]. The sections that all members share, such as routes and
-//! receivers, become a [`SharedConfig`]. The cluster replicates them, and they can change at any
-//! time; [`CurrentConfig`] holds the version in use. A file may omit all shared sections, unless it
-//! founds the cluster.
+//! The file has two parts. Member-specific sections, such as listeners and certificates, are read
+//! at startup into a [`Config`]. Shared sections, such as routes and receivers, become a
+//! [`SharedConfig`], which the cluster replicates and can change at any time. [`CurrentConfig`]
+//! holds the active version. A file may omit the shared sections unless it bootstraps the cluster.
 //!
-//! Start with [`Config::parse`]. `raw.rs` describes the file as it is written, `validate.rs` checks
-//! it and applies the defaults, and [`sync`] keeps the file and the cluster in step.
+//! Start with [`Config::parse`].
+//!
+//! # Modules
+//!
+//! - `raw` defines the file format, and `validate` checks it and applies defaults.
+//! - `shared` provides the active shared configuration to the rest of the aggregator.
+//! - [`sync`] submits file changes to the cluster and activates each new version.
+//! - `last_valid` lets a member start with an invalid file.
+//! - `shared_cache` saves the active version to disk for `tiercel-aggregator check`.
+//! - `secrets` keeps receiver secrets out of the Raft log by storing them as files, which members
+//!   copy from each other.
 
-mod in_use;
 mod last_valid;
 mod raw;
 mod secrets;
 mod shared;
+mod shared_cache;
 pub mod sync;
 #[cfg(test)]
 mod tests;
@@ -33,85 +41,84 @@ use tiercel_config::{ConfigErrors, ConfigWarning, Document, KeyHashes, environme
 use tiercel_history::{ClickHouseOptions, Retention};
 use tiercel_http_client::HttpOptions;
 use tiercel_notify::AlertTemplate;
-use tiercel_raft::{Member, NodeId};
+use tiercel_raft::{Member, MemberId};
 use tiercel_state::Access;
 use tiercel_tls::{ClientRole, TlsFiles};
 use tracing::warn;
 
 use self::raw::{RawConfig, RawSharedConfig};
 
-pub use in_use::SharedCheck;
 pub use secrets::SecretFiles;
 pub use shared::{ConfigStatus, CurrentConfig, SharedConfig, Watchdog};
+pub use shared_cache::SharedCheck;
 
-/// The configuration file that is read if no other one is given.
+/// The default configuration file.
 pub const DEFAULT_PATH: &str = "/etc/tiercel/aggregator.yaml";
 
-/// The default of `data_dir`.
+/// The default `data_dir`.
 pub const DEFAULT_DATA_DIR: &str = "/var/lib/tiercel/aggregator";
 
-/// What the names of environment variables with settings begin with.
-const VARIABLE_PREFIX: &str = "TIERCEL_AGGREGATOR__";
+/// Prefix for environment variables that override settings.
+const ENV_PREFIX: &str = "TIERCEL_AGGREGATOR__";
 
-/// The validated configuration, with defaults.
+/// The validated configuration, with defaults applied.
 #[derive(Debug, Clone)]
 pub struct Config {
-    /// ID of this node; `None` if the cluster assigns it.
-    pub node_id: Option<NodeId>,
-    /// Name of this node; `None` for the name in its certificate.
-    pub node_name: Option<String>,
+    /// This member's ID, or `None` to let the cluster assign one.
+    pub member_id: Option<MemberId>,
+    /// This member's name, or `None` to use the name in its certificate.
+    pub member_name: Option<String>,
     /// Directory for all persistent data.
     pub data_dir: PathBuf,
-    /// Listeners.
+    /// Listen addresses.
     pub listen: Listen,
-    /// Certificate of the HTTP input; `None` for plain HTTP.
+    /// TLS settings for the HTTP input, or `None` for plain HTTP.
     pub http_input_tls: Option<HttpInputTls>,
-    /// Output fields that are added to each alert.
+    /// Output fields added to every alert.
     pub custom_fields: BTreeMap<String, String>,
-    /// Tags that are added to each alert.
+    /// Tags added to every alert.
     pub custom_tags: Vec<String>,
-    /// Output fields that are made from each alert.
+    /// Output fields rendered from a template for each alert.
     pub templated_fields: Vec<(Text, Arc<AlertTemplate>)>,
-    /// Replaces brackets in the names of output fields.
+    /// Replacement for brackets in output field names.
     pub bracket_replacer: Option<String>,
     pub http_input_token_file: Option<PathBuf>,
-    /// Masks the secrets in the alerts of the HTTP input; `None` if redaction is disabled.
+    /// Redacts secrets in HTTP input alerts. `None` if redaction is disabled.
     pub http_input_redactor: Option<tiercel_alert::Redactor>,
     pub tls: TlsFiles,
-    /// Key of a CA in `tls.ca`, with which this node renews its own certificate.
+    /// Private key for a CA in `tls.ca`, which this member uses to renew its own certificate.
     pub ca_key_file: Option<PathBuf>,
-    /// CA that issues certificates to agents, if this node has one.
+    /// The CA that issues agent certificates, if this member has one.
     pub agent_ca: Option<AgentCaSettings>,
-    /// Members and timeouts of the cluster.
+    /// Cluster membership and timeouts.
     pub cluster: Cluster,
-    /// Limits for stored alerts.
+    /// Alert retention limits.
     pub retention: Retention,
-    /// Where alerts are searched; `None` for the history of this node.
+    /// The ClickHouse search backend, or `None` to search this member's local history.
     pub clickhouse: Option<ClickHouseOptions>,
-    /// Backups, if any are written.
+    /// The backup schedule, if backups are enabled.
     pub backups: Option<Schedule>,
-    /// Ways to authenticate to the REST API.
+    /// REST API authentication.
     pub api: ApiSettings,
-    /// Warnings for operators from the author of the file, such as the Helm chart.
+    /// Operator warnings supplied by the file's author, such as the Helm chart.
     pub notes: Vec<String>,
-    /// The whole file.
+    /// The full contents of the file.
     pub text: String,
     /// The sections that all members share.
     pub shared: Arc<SharedConfig>,
-    /// Hashes of the values in this node's own sections, to find out which keys have changed since
-    /// the start.
+    /// Hashes of the member-specific values, used to detect which keys have changed since startup.
     pub keys: KeyHashes,
-    /// Values that are valid, but probably mistakes.
+    /// Warnings about values that are valid but probably unintended.
     pub warnings: Vec<ConfigWarning>,
-    /// The errors in the file, if the node [starts in spite of them](Self::load_for_start).
+    /// Errors in the file, if the member [started despite them](Self::load_for_startup).
     pub file_errors: Vec<String>,
 }
 
-/// The section `agent_ca`, without its token.
+/// The `agent_ca` section, excluding its token.
 #[derive(Debug, Clone)]
 pub struct AgentCaSettings {
     pub files: KeyPairFiles,
-    /// How long after its expiration a certificate is still renewed.
+    /// How long an expired certificate can still be renewed.
     pub renewal_grace: Duration,
     pub kubernetes: Option<KubernetesSettings>,
 }
@@ -119,7 +126,7 @@ pub struct AgentCaSettings {
 /// The Kubernetes cluster whose nodes may join.
 #[derive(Debug, Clone)]
 pub struct KubernetesSettings {
-    /// The name by which Kubernetes knows the service account of the agents.
+    /// The Kubernetes username of the agents' service account.
     pub agent_user: String,
     pub api_server: HttpOptions,
 }
@@ -127,22 +134,22 @@ pub struct KubernetesSettings {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct HttpInputTls {
     pub cert_file: PathBuf,
-    /// Private key.
+    /// The private key for `cert_file`.
     pub key_file: PathBuf,
-    /// CA of the senders; `None` if they need no certificate.
+    /// CA for verifying senders, or `None` if client certificates aren't required.
     pub client_ca_file: Option<PathBuf>,
 }
 
-/// Ways to authenticate to the REST API, besides client certificates and the users of the cluster.
+/// REST API authentication methods other than client certificates and cluster user accounts.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct ApiSettings {
     /// Bearer tokens.
     pub tokens: Vec<ApiToken>,
-    /// File with the agent token to preload.
+    /// File containing the agent token to preload.
     pub agent_token_file: Option<PathBuf>,
-    /// Name of the first user; `None` for the default.
+    /// The initial admin's name, or `None` for the default.
     pub admin_name: Option<String>,
-    /// File with the password of the first user; `None` for a one-time link.
+    /// File containing the initial admin's password, or `None` to use a one-time link.
     pub admin_password_file: Option<PathBuf>,
     /// Reverse proxies.
     pub proxy: ApiProxy,
@@ -153,60 +160,60 @@ pub struct ApiSettings {
 /// An OpenID Connect provider.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct OidcSettings {
-    /// Name for the login page.
+    /// Name shown on the login page.
     pub name: String,
     pub issuer_url: String,
-    /// CA of the provider; `None` for those of the system.
+    /// The provider's CA, or `None` to use the system trust store.
     pub ca_file: Option<PathBuf>,
     pub client_id: String,
-    /// Secret of this client; `None` for a public client.
+    /// File containing the client secret, or `None` for a public client.
     pub client_secret_file: Option<PathBuf>,
     /// Requested scopes.
     pub scopes: Vec<String>,
-    /// Claim with the name that is shown.
+    /// Claim that contains the user's display name.
     pub user_claim: Option<String>,
-    /// Claim with the groups of the user.
+    /// Claim that contains the user's groups.
     pub groups_claim: String,
-    /// The permissions of groups. A user gets those of the first entry for any of their groups.
+    /// Maps groups to permissions. The first entry that matches any of the user's groups wins.
     pub roles: Vec<OidcRole>,
 }
 
-/// Permissions of a group.
+/// The permissions granted to a group.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct OidcRole {
-    /// The group; `None` for all users.
+    /// The group, or `None` to match all users.
     pub group: Option<String>,
-    /// Permissions.
+    /// The role and scope to grant.
     pub access: Access,
 }
 
 /// Reverse proxies whose headers are trusted.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ApiProxy {
-    /// The addresses or networks of the proxies.
+    /// Proxy addresses or networks.
     pub addresses: Vec<IpNet>,
-    /// Header with the user that a proxy has authenticated.
+    /// Header that contains the username authenticated by the proxy.
     pub user_header: Option<String>,
 }
 
 /// A bearer token for the REST API.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ApiToken {
-    /// Name of the person or program, as shown in the audit log.
+    /// Name of the user or integration, as shown in the audit log.
     pub name: String,
-    /// Determines the permissions.
+    /// The role that the token grants.
     pub role: ClientRole,
     pub token_file: PathBuf,
 }
 
-/// When and where backups are written: the section `backup`.
+/// The `backup` section: when and where backups are written.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Schedule {
-    /// `interval`: time between backups.
+    /// Time between backups.
     pub interval: Duration,
-    /// `directory`: where backups are written.
+    /// Directory that backups are written to.
     pub directory: PathBuf,
-    /// `keep`: how many old backups are kept.
+    /// Which old backups to keep.
     pub keep: BackupRetention,
     pub include_history: bool,
 }
@@ -215,40 +222,41 @@ pub struct Schedule {
 pub enum BackupRetention {
     /// Keeps this many of the newest backups.
     Newest(usize),
-    /// Keeps backups up to this age, and always the newest one.
+    /// Keeps backups up to this age. The newest backup is always kept.
     For(Duration),
 }
 
-/// `host:port` of each listener. With port 0, the system chooses the port, and the log contains it.
+/// Listen addresses, as `host:port`. With port 0, the OS picks a port, which is then logged.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Listen {
     pub ingest: String,
-    /// The listener for the other members.
+    /// Address for connections from other members.
     pub raft: String,
-    /// Falco's HTTP output, and metrics.
+    /// Address for Falco's HTTP output and for metrics.
     pub http_input: String,
-    /// REST API and web UI.
+    /// Address for the REST API and web UI.
     pub api: String,
-    /// REST API and web UI without TLS, for a proxy that terminates TLS.
+    /// Plain HTTP address for the REST API and web UI, for use behind a TLS-terminating proxy.
     pub api_http: Option<String>,
 }
 
-/// Members and timeouts of the cluster.
+/// Cluster membership and timeouts.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Cluster {
-    /// Whether a new node may form the cluster.
+    /// Whether a new member may bootstrap the cluster.
     pub bootstrap: bool,
-    /// File with the join token of a node that joins an existing cluster.
+    /// File containing the token for joining an existing cluster.
     pub join_token_file: Option<PathBuf>,
-    /// Members of a new cluster; empty for this node alone, at the addresses of its listeners.
-    pub members: BTreeMap<NodeId, Member>,
-    /// Time between heartbeats of the leader.
+    /// A new cluster's initial members. If empty, this is the only member and it advertises its
+    /// listen addresses.
+    pub members: BTreeMap<MemberId, Member>,
+    /// Time between leader heartbeats.
     pub heartbeat_interval: Duration,
-    /// Shortest time without contact to the leader after which a node becomes a candidate.
+    /// Minimum time without leader contact before a member starts an election.
     pub election_timeout_min: Duration,
-    /// Longest time without contact to the leader after which a node becomes a candidate.
+    /// Maximum time without leader contact before a member starts an election.
     pub election_timeout_max: Duration,
-    /// Time between comparisons of state checksums.
+    /// Time between state checksum comparisons.
     pub checksum_interval: Duration,
 }
 
@@ -260,47 +268,44 @@ impl Config {
         Ok(Self::parse(path, &text, environment())?)
     }
 
-    /// Reads a text and environment variables (`TIERCEL_AGGREGATOR__LISTEN__API`) and reports all
-    /// errors at once.
+    /// Parses `text` with environment overrides such as `TIERCEL_AGGREGATOR__LISTEN__API`. Reports
+    /// every error, not just the first.
     pub fn parse(
         path: &Path,
         text: &str,
         variables: impl IntoIterator<Item = (String, String)>,
     ) -> Result<Self, ConfigErrors> {
-        let mut document = Document::parse(
-            &path.display().to_string(),
-            text,
-            VARIABLE_PREFIX,
-            variables,
-        );
+        let mut document =
+            Document::parse(&path.display().to_string(), text, ENV_PREFIX, variables);
 
         let root = document.root();
         let sections = if has_shared_sections(&document) {
             let raw = document.read_both(&root);
-            raw.map(|(own, shared)| (own, validate::validate_shared(shared, &mut document)))
+            raw.map(|(local, shared)| (local, validate::validate_shared(shared, &mut document)))
         } else {
-            let own = document.read_part::<RawConfig, RawSharedConfig>(&root);
-            if own.as_ref().is_some_and(|own| own.cluster.bootstrap) {
-                let message = "missing key `route`, which a member with `cluster.bootstrap` needs";
+            let local = document.read_part::<RawConfig, RawSharedConfig>(&root);
+            if local.as_ref().is_some_and(|local| local.cluster.bootstrap) {
+                let message =
+                    "missing key `route`, which is required when `cluster.bootstrap` is set";
                 document.error(&root, message);
             }
-            own.map(|own| (own, SharedConfig::absent()))
+            local.map(|local| (local, SharedConfig::absent()))
         };
 
-        let config = sections.map(|(own, shared)| Config {
+        let config = sections.map(|(local, shared)| Config {
             text: text.to_owned(),
-            ..validate::validate(own, shared, &mut document)
+            ..validate::validate(local, shared, &mut document)
         });
         document.finish(config)
     }
 
-    /// Logs values that are probably mistakes.
+    /// Logs the configuration's warnings and notes.
     pub fn log_warnings(&self) {
         for warning in &self.warnings {
-            warn!(warning = warning.line, "configuration has a warning");
+            warn!(warning = warning.line, "configuration warning");
         }
         for note in &self.notes {
-            warn!(note, "configuration has a note");
+            warn!(note, "configuration note");
         }
     }
 }
@@ -309,8 +314,8 @@ fn has_shared_sections(document: &Document) -> bool {
     !document.part::<RawSharedConfig>().values.is_empty()
 }
 
-/// Reads the sections that all members share, and ignores all others. An error in one receiver,
-/// such as a file that this node lacks, leaves the rest of the configuration usable.
+/// Parses only the shared sections. An error in one receiver, such as a file that is missing on
+/// this member, leaves the rest of the configuration usable.
 pub fn read_shared(
     file: &str,
     text: &str,

@@ -1,5 +1,5 @@
-//! `aggregator.yaml` as written. The descriptions appear in editors:
-//! `deploy/config/aggregator.schema.json` is made from them.
+//! The unvalidated `aggregator.yaml` format. The doc comments are user-facing: editors show them
+//! via the generated `deploy/config/aggregator.schema.json`.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 use tiercel_config::{ByteSize, Located, Section, TimeSpan};
 use tiercel_http_client::HttpOptions;
 
-/// The sections of `aggregator.yaml` that belong to one member.
+/// The member-specific sections of `aggregator.yaml`.
 #[derive(Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct RawConfig {
@@ -31,8 +31,8 @@ pub(super) struct RawConfig {
     pub(super) backup: Option<RawBackup>,
     #[serde(default)]
     pub(super) api: RawApi,
-    /// Texts that `tiercelctl cluster doctor` and the web UI show as warnings. The chart lists
-    /// values without effect here.
+    /// Messages to show as warnings in `tiercelctl cluster doctor` and the web UI. The Helm chart
+    /// uses this to list values that have no effect.
     #[serde(default)]
     pub(super) notes: Vec<String>,
 }
@@ -48,19 +48,20 @@ pub(super) struct RawSharedConfig {
     #[serde(default)]
     pub(super) agents: RawAgents,
     pub(super) route: Located<RawRoute>,
-    /// Times in which routes are muted or active, as in Alertmanager.
+    /// Time intervals for muting or activating routes, as in Alertmanager.
     #[serde(default)]
     pub(super) time_intervals: Vec<RawTimeInterval>,
-    /// Lists for the conditions of routes: `shells: [sh, bash]` for `proc.name in (shells)`.
+    /// Named lists for use in route conditions. For example, `shells: [sh, bash]` enables
+    /// `proc.name in (shells)`.
     #[serde(default)]
     pub(super) lists: BTreeMap<String, Vec<String>>,
-    /// Rules by which an active alert mutes other alerts, as in Alertmanager.
+    /// Rules that mute alerts while another alert is active, as in Alertmanager.
     #[serde(default)]
     pub(super) inhibit_rules: Vec<RawInhibitRule>,
-    /// URL of the web UI as users open it, such as https://tiercel.example.org, for links in
-    /// notifications. Default: no links.
+    /// The web UI's externally reachable URL, such as https://tiercel.example.org. Used for links
+    /// in notifications. Default: no links.
     pub(super) external_url: Option<Located<String>>,
-    /// Receivers of notifications.
+    /// Notification receivers.
     #[serde(default)]
     #[schemars(schema_with = "receivers")]
     pub(super) receivers: Vec<Section>,
@@ -71,245 +72,251 @@ fn receivers(generator: &mut SchemaGenerator) -> Schema {
     json_schema!({"type": "array", "items": tiercel_notify::schema(generator)})
 }
 
-/// This member.
+/// This member's identity.
 #[derive(Debug, Default, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct RawLocalMember {
-    /// Never reuse the ID of another member. A member that joins a cluster receives its ID from the
-    /// cluster.
+    /// Unique member ID. Never reuse another member's ID. A member that joins an existing cluster
+    /// is assigned an ID automatically.
     pub(super) id: Option<Located<u64>>,
-    /// Default: the name in the certificate.
+    /// Member name. Default: the name in the certificate.
     pub(super) name: Option<String>,
 }
 
-/// Listeners, as `host:port`.
+/// Listen addresses, as `host:port`.
 #[derive(Debug, Default, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct RawListen {
-    /// Agents: gRPC, mutual TLS. Default: 127.0.0.1:5050.
+    /// Address for agent connections (gRPC with mutual TLS). Default: 127.0.0.1:5050.
     pub(super) ingest: Option<Located<String>>,
-    /// Other members: gRPC, mutual TLS. Default: 127.0.0.1:5051.
+    /// Address for connections from other members (gRPC with mutual TLS). Default: 127.0.0.1:5051.
     pub(super) raft: Option<Located<String>>,
-    /// `http_output` of Falco, input of falcosidekick, and /metrics: plain HTTP, or TLS with
-    /// `http_input.tls`. Default: 127.0.0.1:2801.
+    /// Address for Falco's `http_output`, falcosidekick-compatible input and /metrics. Uses plain
+    /// HTTP unless `http_input.tls` is set. Default: 127.0.0.1:2801.
     pub(super) http_input: Option<Located<String>>,
-    /// REST API and web UI: TLS. Default: 127.0.0.1:2802.
+    /// Address for the REST API and web UI (TLS). Default: 127.0.0.1:2802.
     pub(super) api: Option<Located<String>>,
-    /// The same in plain HTTP, for a proxy that ends TLS. With `api.proxy.addresses`, only for
-    /// these. Default: none.
+    /// Plain HTTP address for the REST API and web UI, for use behind a TLS-terminating proxy. If
+    /// `api.proxy.addresses` is set, only those addresses can use it. Default: none.
     pub(super) api_http: Option<Located<String>>,
 }
 
-/// HTTP input for Falco and other senders. Custom fields and tags are added to the alerts of agents
-/// and of the cluster too.
+/// HTTP input for Falco and other senders. Custom fields and tags also apply to alerts from agents
+/// and from the cluster itself.
 #[derive(Debug, Default, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct RawHttpInput {
-    /// Output fields that are added to each alert, such as `cluster: production`. Default: none.
+    /// Output fields to add to every alert, such as `cluster: production`. Default: none.
     #[serde(default)]
     pub(super) custom_fields: BTreeMap<String, String>,
-    /// Tags that are added to each alert. Default: none.
+    /// Tags to add to every alert. Default: none.
     #[serde(default)]
     pub(super) custom_tags: Vec<String>,
-    /// Output fields whose values are templates in the syntax of Jinja, such as
-    /// `team: '{{ output_fields["k8s.ns.labels.team"] or "none" }}'`. Their variables are the keys
-    /// of the alert. Default: none.
+    /// Output fields rendered from Jinja templates, such as `team: '{{
+    /// output_fields["k8s.ns.labels.team"] or "none" }}'`. The alert's keys are available as
+    /// variables. Default: none.
     #[serde(default)]
     pub(super) templated_fields: BTreeMap<String, Located<String>>,
-    /// Replaces `[` in the names of output fields, while `]` is removed: `_` turns `proc.aname[2]`
-    /// into `proc.aname_2`. Default: names are not changed.
+    /// Replacement for `[` in output field names. The closing `]` is removed, so `_` turns
+    /// `proc.aname[2]` into `proc.aname_2`. Default: names are not changed.
     pub(super) bracket_replacer: Option<String>,
-    /// File with a token of at least 16 characters that senders must present: as bearer token, or
-    /// as password in `http_output.url` of Falco (`http://falco:TOKEN@host:2801`). Default: no
-    /// token.
+    /// File containing a token of at least 16 characters. Senders must present it as a bearer token
+    /// or as the password in Falco's `http_output.url` (`http://falco:TOKEN@host:2801`). Default:
+    /// no token.
     pub(super) token_file: Option<PathBuf>,
     pub(super) tls: Option<RawHttpInputTls>,
     #[serde(default)]
     pub(super) redaction: tiercel_config::Redaction,
 }
 
-/// Certificate of the HTTP input. Default: plain HTTP.
+/// TLS settings for the HTTP input. Default: plain HTTP.
 #[derive(Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct RawHttpInputTls {
-    /// Certificate, PEM. It may be that of this member.
+    /// PEM-encoded certificate. You can reuse this member's certificate.
     pub(super) cert_file: PathBuf,
-    /// Private key, PEM.
+    /// PEM-encoded private key.
     pub(super) key_file: PathBuf,
-    /// CA that issues the certificates of senders, PEM. Default: senders need no certificate.
+    /// PEM-encoded CA certificate for verifying senders. Default: client certificates are not
+    /// required.
     pub(super) client_ca_file: Option<PathBuf>,
 }
 
-/// Certificate of this member, from `tiercel-certs issue aggregator NAME`.
+/// This member's certificate, as created by `tiercel-certs issue aggregator NAME`.
 #[derive(Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct RawTls {
-    /// CA certificate, PEM.
+    /// PEM-encoded CA certificate.
     pub(super) ca_file: PathBuf,
-    /// Certificate, PEM.
+    /// PEM-encoded certificate.
     pub(super) cert_file: PathBuf,
-    /// Private key, PEM.
+    /// PEM-encoded private key.
     pub(super) key_file: PathBuf,
-    /// Private key of a CA in `ca_file`, PEM. With it, this member renews its own certificate. Default:
-    /// only `tiercel-certs renew` does.
+    /// PEM-encoded private key for a CA in `ca_file`. If set, this member renews its own
+    /// certificate. Default: manual renewal with `tiercel-certs renew`.
     pub(super) ca_key_file: Option<PathBuf>,
 }
 
-/// CA with which this member issues certificates to agents that join, and renews them.
-/// `tiercel-certs init` creates it. Default: only `tiercel-certs` issues certificates.
+/// The CA that this member uses to enroll agents and renew their certificates, as created by
+/// `tiercel-certs init`. Default: only `tiercel-certs` issues certificates.
 #[derive(Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct RawAgentCa {
-    /// Certificate, PEM.
+    /// PEM-encoded certificate.
     pub(super) cert_file: PathBuf,
-    /// Private key, PEM.
+    /// PEM-encoded private key.
     pub(super) key_file: PathBuf,
-    /// File with a join token of at least 16 characters to preload, for automated installs. It
-    /// admits any number of hosts until it is replaced, or revoked with `tiercelctl agents token
-    /// revoke preloaded`. Default: none.
+    /// File containing a join token of at least 16 characters to preload for automated installs.
+    /// The token can enroll any number of hosts until you replace it or revoke it with
+    /// `tiercelctl agents token revoke preloaded`. Default: none.
     pub(super) token_file: Option<PathBuf>,
-    /// How long after its expiration a certificate is still renewed, unless its agent was revoked or
+    /// How long an expired certificate can still be renewed, unless its agent was revoked or
     /// removed. At most 365d. Default: 90d.
     pub(super) renewal_grace: Option<Located<TimeSpan>>,
     pub(super) kubernetes: Option<RawKubernetes>,
 }
 
-/// Lets the nodes of a Kubernetes cluster join with the service account tokens of their pods, whose
-/// audience is `tiercel`. A pod can join only under the name of its node.
+/// Lets Kubernetes nodes enroll using a pod service account token with the `tiercel` audience. A
+/// pod can only enroll under its own node's name.
 #[derive(Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct RawKubernetes {
-    /// The service account of the agents, as NAMESPACE/NAME.
+    /// The agents' service account, as NAMESPACE/NAME.
     pub(super) service_account: Located<String>,
-    /// URL of the API server. Default: https://kubernetes.default.svc.
+    /// API server URL. Default: https://kubernetes.default.svc.
     pub(super) url: Option<String>,
-    /// CA certificate of the API server, PEM. Default: that of this pod's service account.
+    /// PEM-encoded CA certificate for the API server. Default: this pod's service account CA.
     pub(super) ca_file: Option<PathBuf>,
-    /// File with a token that may create TokenReviews and get nodes. Default: that of this pod's
-    /// service account.
+    /// File containing a token with permission to create TokenReviews and get nodes. Default: this
+    /// pod's service account token.
     pub(super) token_file: Option<PathBuf>,
 }
 
-/// Members and timeouts of the cluster.
+/// Cluster membership and timeouts.
 #[derive(Debug, Default, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct RawCluster {
-    /// Form the cluster when all `members` are new and reachable. Without it, a new member only joins
-    /// a cluster. Default: false.
+    /// Whether to bootstrap a cluster when all `members` are new and reachable. If false, a new
+    /// member can only join a cluster. Default: false.
     #[serde(default)]
     pub(super) bootstrap: bool,
     pub(super) join: Option<RawJoin>,
-    /// The same list on every member. Default: this member alone.
+    /// The cluster's initial members. Must be identical on every member. Default: only this member.
     #[serde(default)]
     pub(super) members: Vec<Located<RawMember>>,
-    /// Default: 250ms.
+    /// Time between leader heartbeats. Default: 250ms.
     pub(super) heartbeat_interval: Option<Located<TimeSpan>>,
     #[serde(default)]
     pub(super) election_timeout: RawElectionTimeout,
-    /// How often the members compare checksums of their states. Default: 5m.
+    /// How often members compare state checksums. Default: 5m.
     pub(super) checksum_interval: Option<Located<TimeSpan>>,
 }
 
-/// Joins an existing cluster.
+/// Settings for joining an existing cluster.
 #[derive(Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct RawJoin {
-    /// File with the join token from `tiercelctl cluster add`. It is not needed after the member has
-    /// joined.
+    /// File containing the join token from `tiercelctl cluster add`. No longer needed once the
+    /// member has joined.
     pub(super) token_file: PathBuf,
 }
 
-/// A member of a new cluster.
+/// An initial member of a new cluster.
 #[derive(Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct RawMember {
-    /// Its `member.id`.
+    /// The member's `member.id`.
     pub(super) id: u64,
-    /// `host:port` for other members.
+    /// The `host:port` that other members connect to.
     pub(super) raft: Located<String>,
-    /// `host:port` for agents.
+    /// The `host:port` that agents connect to.
     pub(super) ingest: Located<String>,
 }
 
-/// A follower without contact to the leader starts an election after a random time in this range.
+/// A follower that loses contact with the leader starts an election after a random timeout in this
+/// range.
 #[derive(Debug, Default, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct RawElectionTimeout {
-    /// At least three heartbeat intervals. Default: 2s.
+    /// Minimum timeout. Must be at least three heartbeat intervals. Default: 2s.
     pub(super) min: Option<Located<TimeSpan>>,
-    /// Default: 3s.
+    /// Maximum timeout. Default: 3s.
     pub(super) max: Option<Located<TimeSpan>>,
 }
 
-/// Deduplication of findings.
+/// Alert deduplication.
 #[derive(Debug, Default, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct RawDedup {
-    /// Alerts of the same finding within this time are counted, but not sent again. At most 1d.
+    /// Repeat alerts for the same finding within this window are counted but not sent. At most 1d.
     /// Default: 5m.
     pub(super) window: Option<Located<TimeSpan>>,
 }
 
-/// Limit for the notifications of each rule. Alerts above it are sent as a summary.
+/// Per-rule notification rate limit. Alerts over the limit are sent as a summary.
 #[derive(Debug, Default, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct RawRateLimit {
-    /// Notifications per minute in the long run. Default: 60.
+    /// Sustained rate, in notifications per minute. Default: 60.
     pub(super) per_minute: Option<Located<u32>>,
-    /// Notifications at once. Default: 60.
+    /// Maximum number of notifications in a burst. Default: 60.
     pub(super) burst: Option<Located<u32>>,
-    /// Time between summaries, at most 1d. Default: 1m.
+    /// Time between summaries. At most 1d. Default: 1m.
     pub(super) summary_interval: Option<Located<TimeSpan>>,
 }
 
-/// Monitoring of agents.
+/// Agent monitoring.
 #[derive(Debug, Default, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct RawAgents {
-    /// An agent without a heartbeat for this time raises an alert. At least 45s. Default: 60s.
+    /// How long an agent can go without sending a heartbeat before an alert is raised. At least
+    /// 45s. Default: 60s.
     pub(super) offline_after: Option<Located<TimeSpan>>,
-    /// Names in certificates that several nodes share. Agents with these certificates may report
-    /// any host name; for other agents, `hostname` is the name in the certificate. Default: none.
+    /// Certificate names that are shared by multiple nodes. Agents with these certificates may
+    /// report any hostname. For all other agents, `hostname` is the certificate name. Default:
+    /// none.
     #[serde(default)]
     pub(super) honor_hostnames: Vec<String>,
 }
 
-/// A route, as in Alertmanager. Children inherit the receiver and the settings of groups.
+/// A route, as in Alertmanager. Child routes inherit the receiver and grouping settings.
 #[derive(Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct RawRoute {
-    /// All must match, such as `priority <= warning`. Not allowed on the top route.
+    /// Matchers that an alert must satisfy, such as `priority <= warning`. Not allowed on the root
+    /// route.
     #[serde(default)]
     pub(super) matchers: Vec<Located<String>>,
-    /// A condition in the language of rules, such as
-    /// `k8s.ns.name = prod and proc.name in (shells)`. It tests the output fields of the alert. Not
-    /// allowed on the top route.
+    /// A condition on the alert's output fields, in rule syntax, such as `k8s.ns.name = prod and
+    /// proc.name in (shells)`. Not allowed on the root route.
     pub(super) condition: Option<Located<String>>,
-    /// Names of `time_intervals`. Outside of them, the route notifies nobody. Default: always
-    /// active.
+    /// Names of the `time_intervals` when the route is active. It sends no notifications at other
+    /// times. Default: always active.
     #[serde(default)]
     pub(super) active_time_intervals: Vec<Located<String>>,
-    /// Names of `time_intervals` in which the route notifies nobody. Default: never muted.
+    /// Names of the `time_intervals` when the route is muted. Default: never muted.
     #[serde(default)]
     pub(super) mute_time_intervals: Vec<Located<String>>,
-    /// Name of a receiver. Required on the top route.
+    /// Receiver name. Required on the root route.
     pub(super) receiver: Option<Located<String>>,
-    /// Labels by which findings are grouped into one notification; `...` sends each finding alone,
-    /// which is the default.
+    /// Labels used to group findings into a single notification. The default, `...`, sends each
+    /// finding separately.
     pub(super) group_by: Option<Vec<Located<String>>>,
-    /// Time from the first finding of a group to its first notification, at most 1d. Default: 0s.
+    /// How long to wait before sending the first notification for a new group. At most 1d. Default:
+    /// 0s.
     pub(super) group_wait: Option<Located<TimeSpan>>,
-    /// Minimum time between notifications of a group, at most 1d. Default: 5m.
+    /// Minimum time between notifications for a group. At most 1d. Default: 5m.
     pub(super) group_interval: Option<Located<TimeSpan>>,
-    /// Time until a group may contain the same finding again, at most 1d. Default: 4h.
+    /// How long to wait before including the same finding in a group again. At most 1d. Default:
+    /// 4h.
     pub(super) repeat_interval: Option<Located<TimeSpan>>,
-    /// Whether the findings of an incident group are one thread, instead of a message each. Default: true
-    /// for chats, mail and pagers, false for receivers that programs read.
+    /// Whether to send an incident group's findings as one thread instead of separate messages.
+    /// Default: true for chat, email and paging receivers; false for integrations.
     pub(super) incidents: Option<bool>,
-    /// Test the next routes too if this one matches. Default: false.
+    /// Whether to continue to subsequent sibling routes after this route matches. Default: false.
     #[serde(default)]
     pub(super) r#continue: bool,
-    /// Tested in order. An alert that none of them matches belongs to this route.
+    /// Child routes, evaluated in order. If none match, this route handles the alert.
     #[serde(default)]
     pub(super) routes: Vec<Located<RawRoute>>,
 }
@@ -318,91 +325,92 @@ pub(super) struct RawRoute {
 #[derive(Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct RawTimeInterval {
-    /// Name, for `active_time_intervals` and `mute_time_intervals` of routes.
+    /// The name to use in a route's `active_time_intervals` or `mute_time_intervals`.
     pub(super) name: Located<String>,
-    /// The interval contains a time that is in any of them.
+    /// The periods that make up the interval. A time matches if it falls within any of them.
     pub(super) time_intervals: Vec<RawPeriod>,
 }
 
-/// A recurring period. A time must match all keys, and one item of each.
+/// A recurring period. A time must match at least one item in every specified field.
 #[derive(Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct RawPeriod {
-    /// Times of the day. Default: the whole day.
+    /// Time-of-day ranges. Default: all day.
     #[serde(default)]
     pub(super) times: Vec<RawTimes>,
-    /// Such as `monday:friday` or `sunday`. Default: all.
+    /// Days of the week, such as `monday:friday` or `sunday`. Default: all.
     #[serde(default)]
     pub(super) weekdays: Vec<Located<String>>,
-    /// Such as `1:5`, or `-3:-1` for the last three days. Default: all.
+    /// Days of the month, such as `1:5`, or `-3:-1` for the last three days. Default: all.
     #[serde(default)]
     pub(super) days_of_month: Vec<Located<String>>,
-    /// Such as `may:august`, `5:8` or `december`. Default: all.
+    /// Months, such as `may:august`, `5:8` or `december`. Default: all.
     #[serde(default)]
     pub(super) months: Vec<Located<String>>,
-    /// Such as `2026:2028`. Default: all.
+    /// Years, such as `2026:2028`. Default: all.
     #[serde(default)]
     pub(super) years: Vec<Located<String>>,
-    /// Time zone, such as Europe/Berlin, or `Local` for that of the member. Default: UTC.
+    /// Time zone, such as Europe/Berlin, or `Local` for the member's time zone. Default: UTC.
     pub(super) location: Option<Located<String>>,
 }
 
-/// A part of a day.
+/// A time-of-day range.
 #[derive(Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct RawTimes {
-    /// First minute, such as 09:00.
+    /// Start time (inclusive), such as 09:00.
     pub(super) start_time: Located<String>,
-    /// End, at most 24:00.
+    /// End time (exclusive), up to 24:00.
     pub(super) end_time: Located<String>,
 }
 
-/// Mutes alerts while another one is active, as in Alertmanager.
+/// Mutes target alerts while a source alert is active, as in Alertmanager.
 #[derive(Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct RawInhibitRule {
-    /// Alerts that mute others.
+    /// Matchers for the alerts that mute other alerts.
     #[schemars(length(min = 1))]
     pub(super) source_matchers: Located<Vec<Located<String>>>,
-    /// Alerts that are muted.
+    /// Matchers for the alerts to mute.
     #[schemars(length(min = 1))]
     pub(super) target_matchers: Located<Vec<Located<String>>>,
-    /// Labels that must have equal values in both.
+    /// Labels that must have the same value in the source and target alerts.
     #[serde(default)]
     pub(super) equal: Vec<Located<String>>,
-    /// Whether a label that neither alert has counts as equal, as in Alertmanager. Default: false.
+    /// Whether a label that is missing from both alerts counts as equal, as it does in
+    /// Alertmanager. Default: false.
     #[serde(default)]
     pub(super) equal_if_missing: bool,
-    /// How long a source is active after its last alert, at most 1d. Default: 5m.
+    /// How long a source remains active after its last alert. At most 1d. Default: 5m.
     pub(super) resolve_timeout: Option<Located<TimeSpan>>,
 }
 
-/// Limits for stored alerts. The oldest are deleted, above `retention_size` those of the nodes with
-/// most alerts.
+/// Alert retention. The oldest alerts are deleted first. When `retention_size` is exceeded,
+/// deletion starts with the nodes that have the most alerts.
 #[derive(Debug, Default, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct RawHistory {
-    /// Default: 30d.
+    /// How long to keep alerts. Default: 30d.
     pub(super) retention_time: Option<Located<TimeSpan>>,
-    /// Size of all files of the history on each member. Default: 1GiB.
+    /// Maximum total size of the history files on each member. Default: 1GiB.
     pub(super) retention_size: Option<ByteSize>,
-    /// Where alerts are searched. Default: embedded.
+    /// The backend for alert searches. Default: embedded.
     #[schemars(with = "Option<RawBackend>")]
     pub(super) backend: Option<Located<RawBackend>>,
-    /// The table that a receiver of the kind `clickhouse` fills.
+    /// The ClickHouse table to search, populated by a `clickhouse` receiver.
     #[serde(default)]
     #[schemars(schema_with = "clickhouse")]
     pub(super) clickhouse: Option<Section>,
 }
 
-/// Where alerts are searched.
+/// The backend for alert searches.
 #[derive(Debug, PartialEq, Eq, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 #[schemars(inline)]
 pub(super) enum RawBackend {
-    /// In the history of each member.
+    /// Search each member's local history.
     Embedded,
-    /// In ClickHouse.
+    /// Search ClickHouse.
     ClickHouse,
 }
 
@@ -415,7 +423,7 @@ fn clickhouse(generator: &mut SchemaGenerator) -> Schema {
     {
         properties.insert(
             "table".to_owned(),
-            json!({"type": "string", "description": "Default: falco."}),
+            json!({"type": "string", "description": "Table name. Default: falco."}),
         );
     }
     schema
@@ -425,26 +433,28 @@ fn clickhouse(generator: &mut SchemaGenerator) -> Schema {
 #[derive(Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct RawBackup {
-    /// At least 1m. Default: 24h.
+    /// Time between backups. At least 1m. Default: 24h.
     pub(super) interval: Option<Located<TimeSpan>>,
-    /// On another disk than `data_dir`, if possible one that all members share.
+    /// Directory to write backups to. Use a different disk from `data_dir`, ideally one that all
+    /// members share.
     pub(super) directory: PathBuf,
-    /// Number of backups, such as 14, or their maximum age, such as 30d. Default: 14.
+    /// Number of backups to keep, such as 14, or their maximum age, such as 30d. Default: 14.
     #[schemars(extend("type" = ["string", "integer"]))]
     pub(super) keep: Option<Located<String>>,
-    /// Also keep a copy of the alert history, in `history` below `directory`. Each backup adds the
-    /// new alerts. Default: false.
+    /// Whether to also back up the alert history incrementally to the `history` subdirectory of
+    /// `directory`. Default: false.
     #[serde(default)]
     pub(super) include_history: bool,
 }
 
-/// Notification at intervals. An external service alarms you when it stops. Default: none.
+/// A periodic notification to a dead man's switch, which pages you when the notifications stop.
+/// Default: none.
 #[derive(Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct RawWatchdog {
-    /// Name of a receiver.
+    /// Receiver name.
     pub(super) receiver: Located<String>,
-    /// At least 1s. Default: 1m.
+    /// Time between notifications. At least 1s. Default: 1m.
     pub(super) interval: Option<Located<TimeSpan>>,
 }
 
@@ -452,70 +462,72 @@ pub(super) struct RawWatchdog {
 #[derive(Debug, Default, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct RawApi {
-    /// Bearer tokens, as an alternative to client certificates and to the tokens of users.
+    /// Static bearer tokens, as an alternative to client certificates and user tokens.
     #[serde(default)]
     pub(super) tokens: Vec<RawToken>,
-    /// Name of the first user. Default: admin.
+    /// The initial admin's username. Default: admin.
     pub(super) admin_name: Option<String>,
-    /// File with the password of the first user. Used only while the cluster has no users. A
-    /// password with less than 12 characters must be changed at the first login. Default: the log
-    /// contains a one-time link to set the password.
+    /// File containing the initial admin's password. Only used while the cluster has no users. A
+    /// password shorter than 12 characters must be changed on first login. Default: a one-time link
+    /// for setting the password is logged.
     pub(super) admin_password_file: Option<PathBuf>,
     #[serde(default)]
     pub(super) proxy: RawApiProxy,
     pub(super) oidc: Option<RawOidc>,
 }
 
-/// Login with an OpenID Connect provider. Requires `external_url`; the redirect URI is
+/// Single sign-on with OpenID Connect. Requires `external_url`. The redirect URI is
 /// `<external_url>/api/v1/login/oidc/callback`.
 #[derive(Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct RawOidc {
-    /// Name for the login page. Default: single sign-on.
+    /// Provider name shown on the login page. Default: single sign-on.
     pub(super) name: Option<String>,
-    /// Issuer, exactly as the provider writes it, such as https://sso.example.org/realms/main.
+    /// Issuer URL, such as https://sso.example.org/realms/main. Must match the provider's issuer
+    /// exactly.
     pub(super) issuer_url: Located<String>,
-    /// PEM file with the CA certificates to trust instead of the system's.
+    /// PEM-encoded CA certificates to use instead of the system trust store.
     pub(super) ca_file: Option<PathBuf>,
-    /// Client ID that the provider has assigned.
+    /// Client ID assigned by the provider.
     pub(super) client_id: String,
-    /// File with the client secret. Default: a public client, which has none.
+    /// File containing the client secret. Default: no secret (public client).
     pub(super) client_secret_file: Option<PathBuf>,
-    /// Scopes. Default: openid, profile, email.
+    /// Scopes to request. Default: openid, profile, email.
     pub(super) scopes: Option<Vec<String>>,
-    /// Claim with the name that is shown. Default: the first of preferred_username, email and sub
-    /// that is sent.
+    /// Claim that contains the user's display name. Default: preferred_username, falling back to
+    /// email and then sub.
     pub(super) user_claim: Option<String>,
-    /// Claim with the groups of the user. Default: groups.
+    /// Claim that contains the user's groups. Default: groups.
     pub(super) groups_claim: Option<String>,
-    /// Permissions. The first entry for a group of the user counts; without one, the user cannot
-    /// log in.
+    /// Maps groups to permissions. The first entry that matches any of the user's groups wins.
+    /// Users with no matching entry cannot log in.
     pub(super) roles: Vec<RawOidcRole>,
 }
 
-/// Permissions of a group.
+/// The permissions granted to a group.
 #[derive(Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct RawOidcRole {
-    /// Group. Default: all users.
+    /// Group name. Default: all users.
     pub(super) group: Option<String>,
-    /// Permissions. Default: viewer.
+    /// The role to grant. Default: viewer.
     #[serde(default)]
     pub(super) role: RawClientRole,
-    /// Condition that all visible alerts match, such as k8s.ns.name = shop. Default: all alerts.
+    /// A condition that limits which alerts are visible, such as k8s.ns.name = shop. Default: all
+    /// alerts.
     pub(super) scope: Option<Located<String>>,
 }
 
-/// Reverse proxies before the API.
+/// Reverse proxies in front of the API.
 #[derive(Debug, Default, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct RawApiProxy {
-    /// Addresses or networks of the proxies, such as 10.0.0.7 or 10.1.0.0/16. Their header
-    /// `X-Forwarded-For` contains the address for the limit of failed logins.
+    /// Trusted proxy addresses or networks, such as 10.0.0.7 or 10.1.0.0/16. The client address in
+    /// their `X-Forwarded-For` header is used to rate-limit failed logins.
     #[serde(default)]
     pub(super) addresses: Vec<Located<String>>,
-    /// Header with the name of the user that a proxy has authenticated, such as X-Forwarded-User.
-    /// The proxy must remove it from the requests of its clients. The user must exist:
+    /// Header that contains the username authenticated by the proxy, such as X-Forwarded-User. The
+    /// proxy must strip this header from client requests. The user must already exist; see
     /// `tiercelctl user add`.
     pub(super) user_header: Option<Located<String>>,
 }
@@ -524,26 +536,26 @@ pub(super) struct RawApiProxy {
 #[derive(Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct RawToken {
-    /// Name of the person or program, as shown in the audit log.
+    /// Name of the user or integration, as shown in the audit log.
     pub(super) name: Located<String>,
-    /// Permissions. Default: viewer.
+    /// The role to grant. Default: viewer.
     #[serde(default)]
     pub(super) role: RawClientRole,
-    /// File with the token: at least 16 characters.
+    /// File containing the token, which must be at least 16 characters long.
     pub(super) token_file: PathBuf,
 }
 
-/// Permissions of a client.
+/// A client's role.
 #[derive(Debug, Clone, Copy, Default, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub(super) enum RawClientRole {
-    /// Reads.
+    /// Read-only access.
     #[default]
     Viewer,
-    /// Also silences and acknowledges alerts, and resends notifications.
+    /// Can also silence and acknowledge alerts, and resend notifications.
     Analyst,
-    /// Also kills, pauses and isolates what the nodes permit.
+    /// Can also kill, pause and isolate targets on nodes that allow it.
     Responder,
-    /// Also changes the cluster.
+    /// Can also manage the cluster.
     Admin,
 }

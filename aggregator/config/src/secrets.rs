@@ -1,8 +1,8 @@
-//! The secrets of receivers that were given to the cluster instead of being put on each member.
+//! Receiver secrets that are uploaded to the cluster instead of provisioned on each member.
 //!
-//! Such a secret is a file with a random name in `data_dir`, and never changes. The shared
-//! configuration has only its path, so the secret is in neither the Raft log nor a backup. A member
-//! that lacks the file copies it from another member.
+//! Each secret is an immutable, randomly named file in `data_dir`. The shared configuration
+//! contains only its path, which keeps the secret out of the Raft log and backups. A member that is
+//! missing the file copies it from a peer.
 
 use std::fs;
 use std::io;
@@ -14,104 +14,105 @@ use tiercel_raft::Cluster;
 use tracing::{info, warn};
 use uuid::Uuid;
 
-/// A name is a UUID in hexadecimal digits.
+/// File names are hex-encoded UUIDs.
 const NAME_CHARS: usize = 32;
 
 const FILES_MAX: usize = 1_000;
 
-/// The minimum age at which an unused secret is deleted. A secret is stored before the
-/// configuration that names it, so every new secret looks unused for a while.
-const UNUSED_KEPT: Duration = Duration::from_hours(1);
+/// How old an unused secret must be before it is deleted. A secret is stored before the
+/// configuration that references it, so every new secret briefly looks unused.
+const GRACE_PERIOD: Duration = Duration::from_hours(1);
 
-/// The directory `secrets` in `data_dir`.
+/// The `secrets` directory in `data_dir`.
 #[derive(Debug, Clone)]
 pub struct SecretFiles {
     directory: PathBuf,
 }
 
 impl SecretFiles {
-    /// The directory is created with the first secret.
+    /// The directory isn't created until the first secret is stored.
     pub fn new(data_dir: &Path) -> Self {
         Self {
             directory: data_dir.join("secrets"),
         }
     }
 
-    /// Writes a new secret, and returns its path.
+    /// Writes a new secret and returns its path.
     ///
     /// # Errors
-    /// If the file cannot be written, or if the directory already has 1,000 files.
+    ///
+    /// Fails if the file can't be written or the directory already contains 1,000 files.
     pub fn store(&self, secret: &str) -> io::Result<PathBuf> {
         if self.files().count() >= FILES_MAX {
-            let reason = format!("it already has {FILES_MAX} secrets");
+            let reason = format!("limit of {FILES_MAX} secrets reached");
             return Err(io::Error::new(io::ErrorKind::QuotaExceeded, reason));
         }
         self.write(&Uuid::new_v4().simple().to_string(), secret)
     }
 
-    /// Returns the secret with this file name, for another member. No name leads out of the directory.
+    /// Reads a secret on behalf of another member. `name` is validated to prevent path traversal.
     pub fn read(&self, name: &str) -> Option<String> {
-        if !is_name(name) {
+        if !is_valid_name(name) {
             return None;
         }
         fs::read_to_string(self.directory.join(name)).ok()
     }
 
-    /// Copies the missing secrets of the current configuration from the other members, and deletes
-    /// the secrets that no stored version names. What stays missing is reported by its receiver.
+    /// Fetches the current configuration's missing secrets from other members, and deletes secrets
+    /// that no stored version references. If a secret is still missing, its receiver reports the
+    /// error.
     pub(crate) async fn synchronize(&self, cluster: &Cluster) {
-        let latest_first = cluster.read(|state| {
+        let version_texts = cluster.read(|state| {
             let versions = state.config().iter();
             Vec::from_iter(versions.filter_map(|version| version.text.clone()))
         });
-        let Some(current) = latest_first.first() else {
+        let Some(current) = version_texts.first() else {
             return;
         };
 
-        for name in self.names_in(current) {
+        for name in self.referenced_names(current) {
             if !self.directory.join(name).exists() {
                 self.copy_from_members(cluster, name).await;
             }
         }
-        self.delete_unless(|name| latest_first.iter().any(|text| text.contains(name)));
+        self.delete_unused(|name| version_texts.iter().any(|text| text.contains(name)));
     }
 
     async fn copy_from_members(&self, cluster: &Cluster, name: &str) {
         for member in cluster.status().members {
-            if member.node == cluster.node() {
+            if member.member_id == cluster.member_id() {
                 continue;
             }
-            let Some(secret) = cluster.read_secret(member.node, name).await else {
+            let Some(secret) = cluster.read_secret(member.member_id, name).await else {
                 continue;
             };
 
             match self.write(name, &secret) {
-                Ok(_) => info!(name, from = member.node, "copied a secret of a receiver"),
-                Err(error) => warn!(name, %error, "failed to write a secret of a receiver"),
+                Ok(_) => info!(name, from = member.member_id, "copied receiver secret"),
+                Err(error) => warn!(name, %error, "failed to write receiver secret"),
             }
             return;
         }
     }
 
-    /// Returns the names of the secrets whose paths are in a configuration.
-    fn names_in<'a>(&self, text: &'a str) -> Vec<&'a str> {
+    /// Returns the names of the secrets that a configuration references.
+    fn referenced_names<'a>(&self, text: &'a str) -> Vec<&'a str> {
         let prefix = format!("{}/", self.directory.display());
         let after_prefixes = text.split(&prefix).skip(1);
         after_prefixes
             .filter_map(|rest| rest.get(..NAME_CHARS))
-            .filter(|name| is_name(name))
+            .filter(|name| is_valid_name(name))
             .collect()
     }
 
-    fn delete_unless(&self, is_used: impl Fn(&str) -> bool) {
+    fn delete_unused(&self, is_used: impl Fn(&str) -> bool) {
         for file in self.files() {
             let name = file.file_name().to_string_lossy().into_owned();
             let written_at = file.metadata().and_then(|metadata| metadata.modified());
-            let is_old = written_at.is_ok_and(|at| at.elapsed().unwrap_or_default() > UNUSED_KEPT);
+            let is_old = written_at.is_ok_and(|at| at.elapsed().unwrap_or_default() > GRACE_PERIOD);
 
-            if is_name(&name) && is_old && !is_used(&name) {
-                // A failure is ignored, because the next change of the configuration repeats this
-                // cleanup.
+            if is_valid_name(&name) && is_old && !is_used(&name) {
+                // Best effort: cleanup runs again on the next configuration change.
                 drop(fs::remove_file(file.path()));
             }
         }
@@ -124,7 +125,7 @@ impl SecretFiles {
             .flatten()
     }
 
-    /// After a power failure, the file is either complete or missing.
+    /// Writes a secret atomically, so a power failure can't leave a partial file.
     fn write(&self, name: &str, secret: &str) -> io::Result<PathBuf> {
         create_private_directory(&self.directory)?;
 
@@ -134,7 +135,7 @@ impl SecretFiles {
     }
 }
 
-fn is_name(name: &str) -> bool {
+fn is_valid_name(name: &str) -> bool {
     name.len() == NAME_CHARS && name.bytes().all(|byte| byte.is_ascii_hexdigit())
 }
 
@@ -145,14 +146,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn member_can_read_only_secrets() {
+    fn read_rejects_path_traversal() {
         let data_dir = tempfile::tempdir().unwrap();
         let secrets = SecretFiles::new(data_dir.path());
         let path = secrets.store("hunter2").unwrap();
         fs::write(data_dir.path().join("other"), "private").unwrap();
 
         let text = format!("slack: {{url_file: {}}}", path.display());
-        let names = secrets.names_in(&text);
+        let names = secrets.referenced_names(&text);
 
         assert_eq!(secrets.read(names[0]).as_deref(), Some("hunter2"));
         assert_eq!(secrets.read("../other"), None);
@@ -164,14 +165,14 @@ mod tests {
         let secrets = SecretFiles::new(data_dir.path());
         let [used, unused, new] = ["a", "b", "c"].map(|secret| secrets.store(secret).unwrap());
         for path in [&used, &unused] {
-            let long_ago = SystemTime::now() - 2 * UNUSED_KEPT;
+            let long_ago = SystemTime::now() - 2 * GRACE_PERIOD;
             fs::File::open(path)
                 .unwrap()
                 .set_modified(long_ago)
                 .unwrap();
         }
 
-        secrets.delete_unless(|name| used.ends_with(name));
+        secrets.delete_unused(|name| used.ends_with(name));
 
         assert_eq!(
             [&used, &unused, &new].map(|path| path.exists()),

@@ -1,4 +1,4 @@
-//! The part of the configuration that all members share. It can change while they run.
+//! The configuration that all members share, which can change at runtime.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,30 +11,30 @@ use tiercel_state::{NewConfig, Policy, Route, Router};
 use tokio::sync::watch;
 use uuid::Uuid;
 
-/// The shared sections of `aggregator.yaml`, validated and with defaults.
+/// The shared sections of `aggregator.yaml`, validated and with defaults applied.
 #[derive(Debug)]
 pub struct SharedConfig {
     /// Deduplication and rate limits.
     pub policy: Policy,
-    /// An agent without a heartbeat for this time raises an alert.
+    /// How long an agent can go without sending a heartbeat before an alert is raised.
     pub agents_offline_after: Duration,
-    /// Certificate names of agents that may report any host name.
+    /// Certificate names of agents that may report any hostname.
     pub honor_hostnames: Vec<Text>,
     /// `route` and `inhibit_rules`.
     pub router: Router,
-    /// Receivers of notifications, and archives.
+    /// Notification receivers and archives.
     pub receivers: Receivers,
-    /// The notifying receivers that neither a route nor the watchdog names.
+    /// Notification receivers that aren't referenced by any route or the watchdog.
     pub unused_receivers: Vec<String>,
-    /// The notification that is sent at intervals to show that the cluster works.
+    /// A periodic notification that shows the cluster is working.
     pub watchdog: Option<Watchdog>,
-    /// URL of the web UI behind a proxy.
+    /// The web UI's externally reachable URL.
     pub external_url: Option<String>,
-    /// The sections as written.
+    /// The source text of the shared sections.
     pub source: Part,
 }
 
-/// `watchdog` in the configuration.
+/// The `watchdog` section.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Watchdog {
     pub receiver: Text,
@@ -43,7 +43,7 @@ pub struct Watchdog {
 }
 
 impl From<Route> for SharedConfig {
-    /// Uses the defaults of all other keys, and no receivers.
+    /// Creates a configuration with no receivers and defaults for everything else.
     fn from(route: Route) -> Self {
         Self {
             policy: Policy {
@@ -68,7 +68,8 @@ impl From<Route> for SharedConfig {
 }
 
 impl SharedConfig {
-    /// Stands for the shared sections of a file that has none. No alert may be routed by it.
+    /// Returns a placeholder for a file without shared sections. It must never be used to route
+    /// alerts.
     pub(crate) fn absent() -> Self {
         Route::root("".into(), Vec::new()).into()
     }
@@ -77,7 +78,7 @@ impl SharedConfig {
         self.source.values.is_empty()
     }
 
-    /// Identifies the content: equal for texts that differ only in formatting and comments.
+    /// Returns a content hash that ignores formatting and comments.
     pub fn digest(&self) -> u128 {
         if self.is_absent() {
             return NewConfig::NO_SECTIONS;
@@ -85,9 +86,9 @@ impl SharedConfig {
         Uuid::new_v5(&Uuid::nil(), self.source.values.as_bytes()).as_u128()
     }
 
-    /// Returns the receiver for a pending notification. If the receiver `name` was removed from the
-    /// configuration, the receiver of the top route replaces it. Returns `None` if this node cannot
-    /// use the receiver.
+    /// Returns the receiver for a pending notification, falling back to the root route's receiver
+    /// if `name` was removed from the configuration. Returns `None` if the receiver is unavailable
+    /// on this member.
     pub fn notifier(&self, name: &str) -> Option<&InstrumentedNotifier> {
         let is_removed = self.receivers.get(name).is_none() && !self.receivers.is_unavailable(name);
         self.receivers.get(if is_removed {
@@ -98,7 +99,7 @@ impl SharedConfig {
     }
 }
 
-/// The configuration that this node uses now. Clones share it.
+/// A shared handle to this member's active configuration.
 #[derive(Debug, Clone)]
 pub struct CurrentConfig(Arc<Inner>);
 
@@ -108,21 +109,19 @@ struct Inner {
     status: Mutex<ConfigStatus>,
 }
 
-/// What an operator has to know about the configuration of this node.
+/// This member's configuration status, as reported to operators.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ConfigStatus {
-    /// The version in use; 0 until the cluster has one.
+    /// The active version, or 0 if the cluster doesn't have one yet.
     pub version: u64,
-    /// Why this node cannot use some receivers of this version, for example because a file is
-    /// missing.
+    /// Errors that make receivers unavailable on this member, such as a missing file.
     pub errors: Vec<String>,
-    /// Errors in the configuration file of this node. The cluster does not use it until they are
-    /// corrected.
+    /// Errors in this member's configuration file, which is ignored until they are fixed.
     pub file_errors: Vec<String>,
-    /// Keys that have changed in the file, but are read only at the start. Separated by commas.
+    /// Comma-separated keys that changed in the file but require a restart.
     pub changed_keys: String,
-    /// The parts that are off, because their files could not be read at the start.
-    pub start_errors: Vec<String>,
+    /// Errors for features that are disabled because their files were unreadable at startup.
+    pub startup_errors: Vec<String>,
 }
 
 impl<T: Into<SharedConfig>> From<T> for CurrentConfig {
@@ -132,7 +131,7 @@ impl<T: Into<SharedConfig>> From<T> for CurrentConfig {
 }
 
 impl CurrentConfig {
-    /// Starts with the configuration in the file of this node.
+    /// Creates a handle with the configuration from this member's file.
     pub fn new(config: Arc<SharedConfig>) -> Self {
         config.receivers.register_metrics();
         Self(Arc::new(Inner {
@@ -141,24 +140,24 @@ impl CurrentConfig {
         }))
     }
 
-    /// Returns the configuration in use. A later change does not affect the returned value.
+    /// Returns a snapshot of the active configuration.
     pub fn get(&self) -> Arc<SharedConfig> {
         self.0.config.borrow().clone()
     }
 
     /// Replaces the configuration.
     pub fn set(&self, mut config: SharedConfig) {
-        config.receivers.continue_stats(&self.get().receivers);
+        config.receivers.inherit_stats(&self.get().receivers);
         config.receivers.register_metrics();
         self.0.config.send_replace(Arc::new(config));
     }
 
-    /// Returns a channel that changes with the configuration.
+    /// Subscribes to configuration changes.
     pub fn changes(&self) -> watch::Receiver<Arc<SharedConfig>> {
         self.0.config.subscribe()
     }
 
-    /// Locks the status, to read or change it. The lock must not be held for long.
+    /// Locks the status. Don't hold the guard for long.
     pub fn status(&self) -> MutexGuard<'_, ConfigStatus> {
         self.0.status.lock()
     }

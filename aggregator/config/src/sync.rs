@@ -1,5 +1,5 @@
-//! Uses each version of the shared configuration as soon as this node has applied it, and submits
-//! changes of the configuration file to the cluster.
+//! Activates each shared configuration version as soon as this member applies it, and submits local
+//! file changes to the cluster.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -15,27 +15,29 @@ use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, error, info, warn};
 
-use crate::{Config, ConfigStatus, CurrentConfig, SecretFiles, SharedConfig, in_use, last_valid};
+use crate::{
+    Config, ConfigStatus, CurrentConfig, SecretFiles, SharedConfig, last_valid, shared_cache,
+};
 
-/// How often the file is read, and unusable receivers are tried again. A changed file is used only
-/// when two reads in a row agree, because an editor may still be writing it.
+/// How often to poll the file and retry unavailable receivers. A change takes effect only after two
+/// identical reads because an editor may still be writing the file.
 const POLL_INTERVAL: Duration = Duration::from_secs(3);
 
-/// How often a changed file is submitted while there is no leader, for example after a start.
+/// How often to retry a submission while there is no leader, for example right after startup.
 const RETRY_INTERVAL: Duration = Duration::from_millis(250);
 
-/// The watcher of the file counts as stuck after this time without progress. It is longer than a
+/// The file watcher is considered stuck after this long without progress. This is longer than a
 /// submission waits for the leader.
 const PROGRESS_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// How often a node says that it still waits for its first version.
+/// How often a member logs that it is still waiting for its first version.
 const WAIT_LOG_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The name of this component in health reports.
 pub const COMPONENT: &str = "config";
 
-/// Starts the task that follows the versions of the cluster, and the task that watches the file.
-/// Both end with `stop`. Must be called inside a tokio runtime.
+/// Spawns tasks that follow the cluster's configuration and watch the local file until `stop` is
+/// canceled. Must be called from within a tokio runtime.
 pub fn start(
     cluster: &Cluster,
     current: &CurrentConfig,
@@ -43,10 +45,10 @@ pub fn start(
     file: &Path,
     stop: &CancellationToken,
 ) -> anyhow::Result<()> {
-    // SIGHUP requests a reload. Each task needs its own listener for it.
+    // SIGHUP triggers a reload. Each task needs its own listener.
     let hangup = || signal(SignalKind::hangup()).context("failed to listen for SIGHUP");
 
-    // The file was parsed at the start of the program, but is not yet submitted to the cluster.
+    // The file was parsed at startup but hasn't been submitted to the cluster yet.
     let is_valid = config.file_errors.is_empty();
     let watcher = FileWatcher {
         cluster: cluster.clone(),
@@ -59,7 +61,7 @@ pub fn start(
         unsubmitted: is_valid.then(|| config.shared.clone()),
     };
     if is_valid {
-        last_valid::keep(file, &config.text, &config.data_dir);
+        last_valid::save(file, &config.text, &config.data_dir);
     } else {
         watcher.reject(config.file_errors.clone());
     }
@@ -76,23 +78,24 @@ pub fn start(
     Ok(())
 }
 
-/// Returns when this node can route alerts. A node whose file has no shared sections cannot do so
-/// before the leader has sent it the state, which takes time only at its first start.
+/// Waits until this member can route alerts. If its file has no shared sections, it must first
+/// receive the state from the leader, which only causes a delay on first startup.
 pub async fn wait_for_routes(cluster: &Cluster, current: &CurrentConfig, secrets: &SecretFiles) {
     let mut logged_at = Instant::now();
     while current.get().is_absent() {
-        // A new node replays all old versions of the configuration from the Raft log. It catches up
-        // first, so that it does not route alerts by an old version.
+        // A new member replays every old configuration version from the Raft log. Catch up first to
+        // avoid routing alerts with a stale version.
         if cluster.catch_up().await.is_ok() {
             secrets.synchronize(cluster).await;
             let is_reload = false;
-            use_version(cluster, current, is_reload).await;
+            activate_current_version(cluster, current, is_reload).await;
         }
 
         if logged_at.elapsed() >= WAIT_LOG_INTERVAL {
             logged_at = Instant::now();
             warn!(
-                "waiting for the shared configuration: check that the leader reaches `listen.raft`"
+                "waiting for the shared configuration; check that the leader can reach \
+                 `listen.raft`"
             );
         }
         sleep(RETRY_INTERVAL).await;
@@ -108,7 +111,7 @@ async fn follow_versions(
 ) {
     let secrets = SecretFiles::new(&data_dir);
     let mut version = cluster.config_version();
-    // The version may have changed since the node started, so the first round does not wait.
+    // The version may have changed since startup, so run the first iteration immediately.
     version.mark_changed();
 
     loop {
@@ -120,17 +123,16 @@ async fn follow_versions(
             () = stop.cancelled() => return,
         };
         secrets.synchronize(&cluster).await;
-        use_version(&cluster, &current, is_reload).await;
+        activate_current_version(&cluster, &current, is_reload).await;
         report_health(&cluster, &current);
-        in_use::keep_copy(current.get(), &data_dir).await;
+        shared_cache::save(current.get(), &data_dir).await;
     }
 }
 
-/// Reports the health of the configuration of this node.
 fn report_health(cluster: &Cluster, current: &CurrentConfig) {
-    let is_outdated = cluster.read(|state| state.config().is_outdated(cluster.node()));
+    let is_outdated = cluster.read(|state| state.config().is_outdated(cluster.member_id()));
 
-    // The lock is held until the health is set, because both tasks call this function.
+    // Both tasks call this function, so hold the lock until the health is set.
     let status = current.status();
     let (state, reason) = match first_problem(&status, is_outdated) {
         Some(problem) => (State::Degraded, problem),
@@ -138,31 +140,31 @@ fn report_health(cluster: &Cluster, current: &CurrentConfig) {
             let version = status.version;
             (
                 State::Ok,
-                format!("version {version} of the shared configuration is in use"),
+                format!("shared configuration version {version} is active"),
             )
         }
     };
     cluster.components().set(COMPONENT, state, &reason);
 }
 
-/// Describes the most important problem of the configuration, if there is any.
+/// Describes the most important configuration problem, if any.
 fn first_problem(status: &ConfigStatus, is_outdated: bool) -> Option<String> {
     if let Some(error) = status.file_errors.first() {
-        Some(format!(
-            "the configuration file is invalid and not used: {error}"
-        ))
+        Some(format!("ignoring invalid configuration file: {error}"))
     } else if let Some(error) = status.errors.first() {
-        Some(format!("this node cannot use all receivers: {error}"))
-    } else if let Some(error) = status.start_errors.first() {
-        Some(format!("{error}; restart this node after the repair"))
+        Some(format!(
+            "some receivers are unavailable on this member: {error}"
+        ))
+    } else if let Some(error) = status.startup_errors.first() {
+        Some(format!("{error}; fix the problem and restart this member"))
     } else if !status.changed_keys.is_empty() {
         Some(format!(
-            "restart this node to use the changes of {}",
+            "restart this member to apply changes to {}",
             status.changed_keys
         ))
     } else if is_outdated {
         Some(format!(
-            "the configuration file differs from version {}, which the cluster uses",
+            "the configuration file differs from the cluster's active version ({})",
             status.version
         ))
     } else {
@@ -170,28 +172,26 @@ fn first_problem(status: &ConfigStatus, is_outdated: bool) -> Option<String> {
     }
 }
 
-/// Switches this node to the cluster's current version of the shared configuration, if there is
-/// one. With `is_reload`, the receivers are created again even if nothing has changed, so that they
-/// read their files with secrets again.
-pub async fn use_version(cluster: &Cluster, current: &CurrentConfig, is_reload: bool) {
+/// Activates the cluster's current shared configuration, if any. With `is_reload`, receivers are
+/// recreated even if nothing changed, so that they reread their secret files.
+pub async fn activate_current_version(cluster: &Cluster, current: &CurrentConfig, is_reload: bool) {
     let Some(version) = cluster.read(|state| state.config().current().cloned()) else {
         return;
     };
 
     let number = version.number;
     let text = version.text.unwrap_or_default();
-    let name = format!("version {number} of the shared configuration");
-    let read = tokio::task::spawn_blocking(move || crate::read_shared(&name, &text)).await;
-    let Ok((config, errors, _)) = read else {
+    let name = format!("shared configuration version {number}");
+    let parsed = tokio::task::spawn_blocking(move || crate::read_shared(&name, &text)).await;
+    let Ok((config, errors, _)) = parsed else {
         return;
     };
 
-    // The errors are problems of this node, such as a missing file of a receiver. The version is
-    // used in spite of them. It is applied again when the list of errors changes, for example
-    // because the file has appeared.
+    // These errors are local to this member, such as a missing receiver file, and don't prevent
+    // activation. Reapply the version whenever they change, for example when the file appears.
     let errors = errors.lines();
     let previous_errors = std::mem::replace(&mut current.status().errors, errors.clone());
-    // `config` is `None` if the version is from a newer release, and cannot be read at all.
+    // `config` is `None` if the version came from a newer release and can't be parsed.
     let has_new_version = config.is_some() && current.status().version != number;
     let has_new_errors = previous_errors != errors;
     if !has_new_version && !has_new_errors && !is_reload {
@@ -201,28 +201,28 @@ pub async fn use_version(cluster: &Cluster, current: &CurrentConfig, is_reload: 
     for error in errors {
         error!(
             error,
-            "this node cannot use a part of the shared configuration, retrying"
+            "part of the shared configuration is unusable on this member, retrying"
         );
     }
 
     let Some(config) = config else { return };
     current.set(config);
     current.status().version = number;
-    info!(version = number, author = %version.author, "shared configuration is in use");
+    info!(version = number, author = %version.author, "activated shared configuration");
 }
 
-/// The configuration file of this node.
+/// Watches this member's configuration file.
 struct FileWatcher {
     cluster: Cluster,
     current: CurrentConfig,
     file: PathBuf,
     data_dir: PathBuf,
-    /// Hashes of the values with which this node started, for the keys that need a restart.
+    /// Hashes of the startup values for keys that require a restart.
     keys: KeyHashes,
     text: String,
-    /// Whether `text` has been parsed without errors, and its warnings have been logged.
+    /// Whether `text` parsed successfully and its warnings were logged.
     is_parsed: bool,
-    /// The shared sections, until the cluster has received them.
+    /// Shared sections that the cluster hasn't received yet.
     unsubmitted: Option<Arc<SharedConfig>>,
 }
 
@@ -232,13 +232,13 @@ impl FileWatcher {
             self.cluster
                 .components()
                 .progress(COMPONENT, PROGRESS_TIMEOUT);
-            let pause = if self.unsubmitted.is_some() {
+            let delay = if self.unsubmitted.is_some() {
                 RETRY_INTERVAL
             } else {
                 POLL_INTERVAL
             };
             let is_reload = tokio::select! {
-                () = sleep(pause) => false,
+                () = sleep(delay) => false,
                 Some(()) = hangup.recv() => true,
                 () = stop.cancelled() => return,
             };
@@ -247,8 +247,8 @@ impl FileWatcher {
         }
     }
 
-    /// Reads the file, and submits its shared sections if they are new. `is_reload` says that
-    /// SIGHUP has caused this check.
+    /// Reads the file and submits its shared sections if they changed. `is_reload` is set on
+    /// SIGHUP.
     async fn check(&mut self, is_reload: bool) {
         match tokio::fs::read_to_string(&self.file).await {
             Ok(text) if text == self.text => {}
@@ -256,8 +256,8 @@ impl FileWatcher {
                 self.text = text;
                 self.is_parsed = false;
                 self.unsubmitted = None;
-                // An editor may still be writing, so the text is used only if the next check finds
-                // it unchanged. SIGHUP says that the file is complete.
+                // An editor may still be writing, so wait for the next check to see the same
+                // contents. SIGHUP implies that the file is complete.
                 if !is_reload {
                     return;
                 }
@@ -271,8 +271,6 @@ impl FileWatcher {
             }
         }
 
-        // Parsing a valid text sets `unsubmitted`. After a failed submission it is put back, so
-        // that the next check retries.
         if !self.is_parsed {
             self.parse().await;
         }
@@ -283,17 +281,17 @@ impl FileWatcher {
         }
     }
 
-    /// Parses the changed text. An invalid text is parsed again at each check, because the error
-    /// may be a missing file that appears later.
+    /// Parses the file's contents. An invalid file is reparsed on every check because the error may
+    /// be a missing file that appears later.
     async fn parse(&mut self) {
         let file = self.file.clone();
         let text = self.text.clone();
         let data_dir = self.data_dir.clone();
-        let read = tokio::task::spawn_blocking(move || {
+        let task = tokio::task::spawn_blocking(move || {
             Config::parse(&file, &text, environment())
-                .inspect(|_| last_valid::keep(&file, &text, &data_dir))
+                .inspect(|_| last_valid::save(&file, &text, &data_dir))
         });
-        let config = match read.await {
+        let config = match task.await {
             Ok(Ok(config)) => config,
             Ok(Err(errors)) => return self.reject(errors.lines()),
             Err(_) => return,
@@ -305,7 +303,7 @@ impl FileWatcher {
 
         let changed = self.keys.changed(&config.keys).join(", ");
         if !changed.is_empty() {
-            warn!(file = %self.file.display(), changed, "changed keys are read only at the start: restart this node");
+            warn!(file = %self.file.display(), changed, "restart this member to apply the changed keys");
         }
         self.current.status().changed_keys = changed;
 
@@ -318,32 +316,32 @@ impl FileWatcher {
             for error in &errors {
                 error!(
                     error,
-                    "configuration file is invalid: keeping the configuration in use"
+                    "configuration file is invalid; keeping the active configuration"
                 );
             }
             status.file_errors = errors;
         }
     }
 
-    /// Submits the shared sections unless the cluster knows them already. Returns true if that is
-    /// done, and false if the caller must try again later.
+    /// Submits the shared sections unless the cluster already has them. Returns false if the caller
+    /// should retry later.
     async fn submit(&self, config: &SharedConfig) -> bool {
-        let node = self.cluster.node();
+        let member_id = self.cluster.member_id();
         let digest = config.digest();
 
-        // The cluster stores the digest of the file that each member has last submitted.
-        let (has_version, is_known) = self.cluster.read(|state| {
+        // The cluster stores the digest of each member's last submitted file.
+        let (has_version, is_submitted) = self.cluster.read(|state| {
             let versions = state.config();
             (
                 versions.current().is_some(),
-                versions.file_of(node) == Some(digest),
+                versions.file_digest(member_id) == Some(digest),
             )
         });
 
-        if !is_known {
-            if !has_version && self.cluster.leads().is_err() {
-                // The first leader submits the first version from its own file. Other nodes wait
-                // for it.
+        if !is_submitted {
+            if !has_version && self.cluster.ensure_leader().is_err() {
+                // The initial version comes from the first leader's file. Other members wait for
+                // it.
                 return false;
             }
 
@@ -355,18 +353,18 @@ impl FileWatcher {
                 .changed(&config.source.keys)
                 .join(", ");
             let text = config.source.text.as_str().into();
-            let new = NewConfig {
+            let new_config = NewConfig {
                 text,
                 digest,
                 changes: changes.into(),
-                file_of: Some(node),
+                source_member: Some(member_id),
                 base_version: None,
             };
 
             let author = Author::new(AuthorKind::Member, self.cluster.name());
             if let Err(error) = self
                 .cluster
-                .apply_user_action(author, UserAction::ApplyConfig(new))
+                .apply_user_action(author, UserAction::ApplyConfig(new_config))
                 .await
             {
                 debug!(%error, "failed to submit the configuration file, retrying");
@@ -374,13 +372,15 @@ impl FileWatcher {
             }
         }
 
-        // The cluster can keep its version in spite of the submission, so that an outdated file
-        // does not undo later changes.
-        if self.cluster.read(|state| state.config().is_outdated(node)) {
+        // The cluster may ignore a submission so that a stale file can't revert newer changes.
+        if self
+            .cluster
+            .read(|state| state.config().is_outdated(member_id))
+        {
             warn!(
                 file = %self.file.display(),
-                "configuration file differs from the shared configuration and is not used; update the file, or apply it \
-                 with `tiercelctl config apply`"
+                "ignoring configuration file because it differs from the shared configuration; \
+                 update the file or apply it with `tiercelctl config apply`"
             );
         }
         true

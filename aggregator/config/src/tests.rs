@@ -1,4 +1,4 @@
-//! Each test parses YAML and environment variables, and compares the configuration or all errors.
+//! Configuration parsing and validation tests.
 
 use expect_test::{expect, expect_file};
 use tiercel_state::GroupBy;
@@ -6,7 +6,7 @@ use tiercel_state::GroupBy;
 use crate::BackupRetention;
 use crate::*;
 
-const SMALLEST: &str = "
+const MINIMAL: &str = "
 member: {id: 1}
 tls: {ca_file: ca.pem, cert_file: a.pem, key_file: a.key}
 route: {receiver: default}
@@ -20,12 +20,13 @@ fn parse(text: &str, variables: &[(&str, &str)]) -> Result<Config, ConfigErrors>
     Config::parse(Path::new("aggregator.yaml"), text, variables)
 }
 
-/// `SMALLEST` is a file with only a node ID, the TLS files, a route and its receiver. All values
-/// that are checked here are therefore the defaults.
 #[test]
-fn smallest_configuration_is_one_node_on_loopback() {
-    let config = parse(SMALLEST, &[]).unwrap();
-    assert_eq!(config.node_name, None, "the name in the certificate");
+fn defaults_to_single_member_on_loopback() {
+    let config = parse(MINIMAL, &[]).unwrap();
+    assert_eq!(
+        config.member_name, None,
+        "the name should come from the certificate"
+    );
     assert_eq!(config.listen.ingest, "127.0.0.1:5050");
     assert_eq!(config.listen.api, "127.0.0.1:2802");
     assert!(config.cluster.members.is_empty());
@@ -52,8 +53,8 @@ fn smallest_configuration_is_one_node_on_loopback() {
 }
 
 #[test]
-fn heartbeat_interval_must_suit_the_default_election_timeout() {
-    let text = format!("{SMALLEST}cluster: {{heartbeat_interval: 1s}}\n");
+fn checks_heartbeat_interval_against_default_election_timeout() {
+    let text = format!("{MINIMAL}cluster: {{heartbeat_interval: 1s}}\n");
     let errors = parse(&text, &[]).unwrap_err().to_string();
     assert!(
         errors.contains("`election_timeout.min` is 2s, but must be at least 3 heartbeat intervals"),
@@ -62,9 +63,9 @@ fn heartbeat_interval_must_suit_the_default_election_timeout() {
 }
 
 #[test]
-fn backups_are_kept_by_number_or_age() {
+fn backup_retention_is_a_count_or_an_age() {
     let keep = |keep: &str| {
-        let text = format!("{SMALLEST}backup: {{directory: /backups, keep: {keep}}}\n");
+        let text = format!("{MINIMAL}backup: {{directory: /backups, keep: {keep}}}\n");
         parse(&text, &[]).map(|config| config.backups.unwrap().keep)
     };
     assert_eq!(keep("3").unwrap(), BackupRetention::Newest(3));
@@ -81,10 +82,10 @@ fn backups_are_kept_by_number_or_age() {
 }
 
 #[test]
-fn alerts_can_be_searched_in_clickhouse() {
-    let parse = |more: &str| {
+fn parses_clickhouse_backend() {
+    let parse = |extra: &str| {
         parse(
-            &format!("{SMALLEST}history: {{backend: clickhouse{more}}}\n"),
+            &format!("{MINIMAL}history: {{backend: clickhouse{extra}}}\n"),
             &[],
         )
     };
@@ -109,7 +110,7 @@ fn alerts_can_be_searched_in_clickhouse() {
 
 #[test]
 fn tokens_have_a_name_and_a_role() {
-    let parse = |tokens: &str| parse(&format!("{SMALLEST}api: {{tokens: [{tokens}]}}\n"), &[]);
+    let parse = |tokens: &str| parse(&format!("{MINIMAL}api: {{tokens: [{tokens}]}}\n"), &[]);
     let config =
         parse("{name: ui, role: analyst, token_file: a}, {name: ci, token_file: b}").unwrap();
     assert_eq!(
@@ -117,7 +118,7 @@ fn tokens_have_a_name_and_a_role() {
             .api
             .tokens
             .iter()
-            .map(|it| it.role)
+            .map(|token| token.role)
             .collect::<Vec<_>>(),
         [ClientRole::Analyst, ClientRole::Viewer]
     );
@@ -128,7 +129,7 @@ fn tokens_have_a_name_and_a_role() {
 }
 
 #[test]
-fn identity_provider_needs_tls() {
+fn oidc_issuer_requires_tls() {
     for (url, is_valid) in [
         ("https://sso.example", true),
         ("http://localhost:8080", true),
@@ -137,7 +138,7 @@ fn identity_provider_needs_tls() {
         ("sso.example", false),
     ] {
         let text = format!(
-            "{SMALLEST}api: {{oidc: {{issuer_url: '{url}', client_id: a, roles: [{{role: viewer}}]}}}}\n"
+            "{MINIMAL}api: {{oidc: {{issuer_url: '{url}', client_id: a, roles: [{{role: viewer}}]}}}}\n"
         );
         let error = parse(&text, &[])
             .err()
@@ -167,37 +168,37 @@ fn example_is_valid() {
 
 #[test]
 fn schema_is_up_to_date() {
-    /// Configuration of `tiercel-aggregator`.
+    /// Configuration for `tiercel-aggregator`.
     #[derive(schemars::JsonSchema)]
     #[schemars(title = "aggregator.yaml")]
     #[expect(dead_code, reason = "only its schema is used")]
     struct File {
         #[serde(flatten)]
-        node: RawConfig,
+        local: RawConfig,
         #[serde(flatten)]
         shared: RawSharedConfig,
     }
     let mut schema = schemars::schema_for!(File);
-    // A file can omit all shared sections, and `route` with them.
+    // A file can omit all shared sections, including `route`.
     schema.insert("required".to_owned(), serde_json::json!(["tls"]));
     let schema = serde_json::to_string_pretty(&schema).unwrap();
     expect_file!["../../../deploy/config/aggregator.schema.json"].assert_eq(&(schema + "\n"));
 }
 
 #[test]
-fn only_a_founder_needs_the_shared_sections() {
-    let own = "tls: {ca_file: a, cert_file: b, key_file: c}\n";
+fn shared_sections_are_optional_unless_bootstrapping() {
+    let local = "tls: {ca_file: a, cert_file: b, key_file: c}\n";
     let parse = |text: &str| Config::parse(Path::new("a.yaml"), text, []);
 
-    assert!(parse(own).unwrap().shared.is_absent());
-    for more in ["cluster: {bootstrap: true}", "receivers: []"] {
-        let errors = parse(&format!("{own}{more}")).unwrap_err().to_string();
+    assert!(parse(local).unwrap().shared.is_absent());
+    for extra in ["cluster: {bootstrap: true}", "receivers: []"] {
+        let errors = parse(&format!("{local}{extra}")).unwrap_err().to_string();
         assert!(errors.contains("missing key `route`"), "{errors}");
     }
 }
 
 #[test]
-fn notifying_receiver_without_a_route_is_a_warning() {
+fn warns_about_unused_receiver() {
     let text = "
 tls: {ca_file: a, cert_file: b, key_file: c}
 route: {receiver: top, routes: [{routes: [{receiver: nested}]}]}
@@ -230,9 +231,9 @@ fn environment_overrides_the_file() {
         ),
         ("TIERCEL_AGENT__MEMBER__ID", "4"),
     ];
-    let config = parse(SMALLEST, &variables).unwrap();
+    let config = parse(MINIMAL, &variables).unwrap();
     assert_eq!(config.listen.api, "0.0.0.0:9");
-    assert_eq!(config.node_id, Some(3));
+    assert_eq!(config.member_id, Some(3));
     assert_eq!(
         (
             config.shared.policy.rule_rate_per_minute,
@@ -242,10 +243,10 @@ fn environment_overrides_the_file() {
     );
 }
 
-/// Each section of the file has at least one mistake. One error message lists them all, in the
-/// order of their lines. The address of `raft` is a duplicate because it is the default of the API.
+/// Every section has at least one error, and all are reported in line order. The `raft` address
+/// collides with the API's default address.
 #[test]
-fn all_errors_are_reported_at_once() {
+fn reports_all_errors() {
     let text = r#"member: {id: 9}
 listen: {ingest: here, raft: "127.0.0.1:2802"}
 tls: {ca_file: ca.pem}
@@ -265,7 +266,7 @@ watchdog: {receiver: nobody}
     expect![[r#"
         20 errors in the configuration
 
-        error: node 9 is not in `cluster.members`
+        error: member 9 is not in `cluster.members`
          --> aggregator.yaml:1:14
           |
         1 | member: {id: 9}
@@ -295,7 +296,7 @@ watchdog: {receiver: nobody}
         3 | tls: {ca_file: ca.pem}
           | ^^^
 
-        error: node 1 is listed twice
+        error: member 1 is listed twice
          --> aggregator.yaml:5:50
           |
         5 |   members: [{id: 1, raft: "a:1", ingest: "a:2"}, {id: 1, raft: "b:1", ingest: "b"}]
@@ -313,7 +314,7 @@ watchdog: {receiver: nobody}
         7 |   election_timeout: {min: 2s, max: 1500ms}
           |                           ^^
 
-        error: `min` must be below `max`, or all nodes become candidates at the same time
+        error: `min` must be less than `max`, or all members would start elections at the same time
          --> aggregator.yaml:7:27
           |
         7 |   election_timeout: {min: 2s, max: 1500ms}
@@ -331,7 +332,7 @@ watchdog: {receiver: nobody}
         9 | rate_limit: {per_minute: 0, burst: many}
           |                          ^
 
-        error: expected a whole number from 0 to 4294967295, found `many`
+        error: expected an integer from 0 to 4294967295, found `many`
          --> aggregator.yaml:9:36
           |
         9 | rate_limit: {per_minute: 0, burst: many}
@@ -357,7 +358,7 @@ watchdog: {receiver: nobody}
         13 |   routes: [{matchers: ["priority <= bad", "rule"], reciever: default}]
            |                        ^^^^^^^^^^^^^^^^^
 
-        error: failed to parse matcher 'rule': expected a key, one of = != =~ !~ <= >= < > and a value
+        error: failed to parse matcher 'rule': expected a key, an operator (= != =~ !~ <= >= < >) and a value
           --> aggregator.yaml:13:43
            |
         13 |   routes: [{matchers: ["priority <= bad", "rule"], reciever: default}]
@@ -394,11 +395,10 @@ watchdog: {receiver: nobody}
            = help: expected `default`"#]].assert_eq(&parse(text, &[]).unwrap_err().to_string());
 }
 
-/// The file uses misspelt and unknown labels in matchers, `group_by`, `equal` and a template. It is
-/// valid, but each such label gets a warning. `ct.user` and `ct.id` get none, because they may be
-/// fields of a plugin, and `...` stands for all labels.
+/// `ct.user` and `ct.id` don't trigger warnings because they may be plugin fields. Neither does
+/// `...`, which means all labels.
 #[test]
-fn labels_that_no_alert_has_are_warnings() {
+fn warns_about_unknown_labels() {
     let text = r#"member: {id: 1}
 tls: {ca_file: ca.pem, cert_file: a.pem, key_file: a.key}
 route:
@@ -424,14 +424,14 @@ receivers:
         aggregator.yaml:6:19: unknown label `severity`; did you mean `priority`?
         aggregator.yaml:6:42: unknown label `proc.nmae`; did you mean `proc.name`?
         aggregator.yaml:6:95: unknown label `hostnme`; did you mean `hostname`?
-        aggregator.yaml:7:19: unknown label `env`; expected one of rule, priority, source, hostname, tags or an output field such as proc.name; only alerts of other programs can have this label
+        aggregator.yaml:7:19: unknown label `env`; expected one of rule, priority, source, hostname, tags or an output field such as proc.name; only third-party alerts can have this label
         aggregator.yaml:9:24: unknown label `alertname`; did you mean `rule`?
         aggregator.yaml:9:82: unknown label `k8s_ns_name`; did you mean `k8s.ns.name`?
         aggregator.yaml:14:13: unknown output field `hostname`; did you mean `hostname` without `output_fields`?
         aggregator.yaml:14:13: unknown output field `proc.nmae`; did you mean `proc.name`?"#]]
     .assert_eq(&lines.join("\n"));
 
-    // Besides its one-line form, a warning has a long form that shows the place in the file.
+    // The long form of a warning includes a source snippet.
     expect![[r#"
         warning: unknown label `severity`
          --> aggregator.yaml:6:19
@@ -442,14 +442,13 @@ receivers:
           = help: did you mean `priority`?"#]]
     .assert_eq(&config.warnings[0].to_string());
 
-    // A file without such labels has no warnings.
-    assert_eq!(parse(SMALLEST, &[]).unwrap().warnings, []);
+    assert_eq!(parse(MINIMAL, &[]).unwrap().warnings, []);
 }
 
 #[test]
 #[expect(
     clippy::single_range_in_vec_init,
-    reason = "a list of ranges with one element"
+    reason = "the list intentionally contains a single range"
 )]
 fn routes_have_conditions_and_time_intervals() {
     let text = r#"member: {id: 1}
@@ -476,8 +475,8 @@ receivers: [{name: chat, stdout: {}}]
         "k8s.ns.name = prod and proc.name in (shells)"
     );
 
-    // Times are minutes of the day, so 09:00 to 17:30 is 540 to 1050. Monday is weekday 1, and day
-    // -1 is the last day of a month.
+    // Times are minutes since midnight, so 09:00 to 17:30 is 540 to 1050. Monday is weekday 1, and
+    // day -1 is the last day of the month.
     let office = &route.active_time_intervals[0].periods[0];
     assert_eq!(
         (&*office.times, &*office.weekdays),
@@ -489,8 +488,8 @@ receivers: [{name: chat, stdout: {}}]
         (&[6..=8, 12..=12][..], &[1..=5, -1..=-1][..])
     );
 
-    // Each of six mistakes in the same text is reported at its place.
-    let errors = text
+    // Each of these six errors is reported at its own location.
+    let invalid = text
         .replace("proc.name in", "proc.nmae in")
         .replace("monday:friday", "friday:monday")
         .replace("17:30", "8:00")
@@ -512,7 +511,7 @@ receivers: [{name: chat, stdout: {}}]
         6 |     time_intervals: [{weekdays: ["friday:monday"], times: [{start_time: "09:00", end_time: "8:00"}], location: Europe/Berlni}]
           |                                                                                            ^^^^^^
 
-        error: unknown time zone `Europe/Berlni`: expected a name such as Europe/Berlin, and the package tzdata
+        error: unknown time zone `Europe/Berlni`; use a name such as Europe/Berlin and make sure that tzdata is installed
          --> aggregator.yaml:6:112
           |
         6 |     time_intervals: [{weekdays: ["friday:monday"], times: [{start_time: "09:00", end_time: "8:00"}], location: Europe/Berlni}]
@@ -538,35 +537,33 @@ receivers: [{name: chat, stdout: {}}]
         15 |       mute_time_intervals: [sumer]
            |                             ^^^^^
            |
-           = help: did you mean `summer`?"#]].assert_eq(&parse(&errors, &[]).unwrap_err().to_string());
+           = help: did you mean `summer`?"#]].assert_eq(&parse(&invalid, &[]).unwrap_err().to_string());
 }
 
 #[test]
-fn changed_keys_are_named() {
-    let start = parse(SMALLEST, &[]).unwrap();
+fn reports_changed_keys() {
+    let original = parse(MINIMAL, &[]).unwrap();
 
-    // Replaces `from` by `to` in the smallest valid file. Returns two lists of changed keys,
-    // separated by spaces: those of this node, and those of the sections that all members share.
-    // The digest of the shared sections must change exactly if one of their keys does.
+    // Returns the member-specific and shared keys affected by an edit. The shared digest must
+    // change if and only if a shared key does.
     let changed = |from: &str, to: &str| {
-        let new = parse(&SMALLEST.replace(from, to), &[]).unwrap();
-        let shared = start.shared.source.keys.changed(&new.shared.source.keys);
+        let new = parse(&MINIMAL.replace(from, to), &[]).unwrap();
+        let shared = original.shared.source.keys.changed(&new.shared.source.keys);
         assert_eq!(
             shared.is_empty(),
-            start.shared.digest() == new.shared.digest()
+            original.shared.digest() == new.shared.digest()
         );
-        (start.keys.changed(&new.keys).join(" "), shared.join(" "))
+        (original.keys.changed(&new.keys).join(" "), shared.join(" "))
     };
-    let keys = |own: &str, shared: &str| (own.to_owned(), shared.to_owned());
+    let keys = |local: &str, shared: &str| (local.to_owned(), shared.to_owned());
 
-    // Comments and spaces change no key.
+    // Comments and whitespace are ignored.
     assert_eq!(
         changed("\nroute:", "\n# A comment.\nroute:  "),
         keys("", "")
     );
 
-    // Added and removed keys count as changed. `member` belongs to this member, and `route` and `dedup`
-    // are shared.
+    // Added and removed keys count as changes.
     assert_eq!(
         changed("{receiver: default}", "{receiver: default, routes: []}"),
         keys("", "route.routes")
@@ -576,7 +573,7 @@ fn changed_keys_are_named() {
         keys("member.id member.name", "dedup.window")
     );
 
-    // A changed receiver is reported with its keys, and a new receiver only by its name.
+    // A modified receiver is reported key by key, and a new receiver only by name.
     let replaced = "receivers[default].stdout receivers[default].webhook.url";
     assert_eq!(
         changed("stdout: {}", "webhook: {url: http://a}"),
@@ -592,11 +589,11 @@ fn changed_keys_are_named() {
 }
 
 #[test]
-fn shared_sections_are_taken_from_the_file_with_their_comments() {
+fn extracts_shared_sections_with_comments() {
     let text = "\
 # About the file.
 
-# About the node.
+# About the member.
 member: {id: 1}
 dedup: {window: 1m}   # short
 tls: {ca_file: ca.pem, cert_file: a.pem, key_file: a.key}
@@ -610,7 +607,7 @@ receivers:
   - {name: default, stdout: {}}
 ";
 
-    // Of this file, only `dedup`, `route` and `receivers` are shared by all members.
+    // Only `dedup`, `route` and `receivers` are shared.
     let config = parse(text, &[]).unwrap();
     let source = &config.shared.source;
     expect![[r#"
@@ -624,9 +621,9 @@ receivers:
     .assert_eq(&source.text);
 
     // Another member that reads the extracted text gets the same configuration.
-    let (read, errors, _) = read_shared("version 1", &source.text);
+    let (parsed, errors, _) = read_shared("version 1", &source.text);
     assert_eq!(
-        (read.unwrap().digest(), errors.lines()),
+        (parsed.unwrap().digest(), errors.lines()),
         (config.shared.digest(), Vec::new())
     );
 
@@ -640,29 +637,26 @@ receivers:
     .assert_eq(&parse(text, &variables).unwrap().shared.source.text);
 }
 
-/// `read_shared` parses the sections that all members share. It takes a name for messages and the
-/// text, and returns the configuration, the errors and the warnings. `notifier` returns the
-/// receiver to which this node would send a notification.
 #[test]
-fn node_without_a_file_uses_the_other_receivers() {
-    // This node lacks the file of receiver `b`. That is one error, and receiver `a` still works.
+fn missing_file_only_disables_its_receiver() {
+    // The file for `b` is missing, but `a` still works.
     let text = "route: {receiver: a}\nreceivers:\n  - {name: a, stdout: {}}\n  - {name: b, webhook: {url_file: /nowhere}}\n";
     let (config, errors, _) = read_shared("version 1", text);
     let config = config.unwrap();
     assert!(config.notifier("a").is_some() && config.notifier("b").is_none());
 
-    // A receiver that is no longer configured is replaced by the receiver of the top route.
+    // A removed receiver falls back to the root route's receiver.
     let target = config
         .notifier("removed")
         .map(tiercel_notify::Receiver::target);
     assert_eq!(
         target.as_deref(),
         Some("standard output"),
-        "that of the top route"
+        "should fall back to the root route's receiver"
     );
     assert_eq!(errors.lines().len(), 1, "{errors}");
 
-    // A misspelt section is an error too.
+    // A misspelled section is an error.
     let (_, errors, _) = read_shared(
         "posted",
         "route: {receiver: a}\nrout: {}\nmember: {id: 1}\nreceivers: [{name: a, stdout: {}}]",
@@ -672,7 +666,7 @@ fn node_without_a_file_uses_the_other_receivers() {
         "{errors}"
     );
 
-    // So is a text above the size limit.
+    // An oversized configuration is an error.
     let (_, errors, _) = read_shared("posted", &format!("{text}# {}\n", "x".repeat(300_000)));
     assert!(
         errors.to_string().contains("expected at most 131072"),
@@ -681,8 +675,8 @@ fn node_without_a_file_uses_the_other_receivers() {
 }
 
 #[test]
-fn routes_inherit_how_they_group() {
-    let text = SMALLEST.replace(
+fn routes_inherit_grouping_settings() {
+    let text = MINIMAL.replace(
         "route: {receiver: default}",
         r#"
 route:
@@ -715,7 +709,7 @@ inhibit_rules:
         group_by(&["rule"], 30_000, 4 * hour_ms)
     );
 
-    // Each child inherits what it does not set. `...` turns grouping off.
+    // Children inherit unset values. `...` disables grouping.
     let children: Vec<_> = config
         .shared
         .router
@@ -733,7 +727,7 @@ inhibit_rules:
         ]
     );
 
-    // The inhibit rule has its defaults too: it lasts 5 minutes, and missing labels are not equal.
+    // By default, inhibition lasts 5 minutes and missing labels don't count as equal.
     assert_eq!(
         (
             config.shared.router.inhibit_rules[0].for_ms,
@@ -744,11 +738,10 @@ inhibit_rules:
 }
 
 #[test]
-fn regular_expression_that_yaml_has_folded_is_a_warning() {
-    // Each case is the YAML of a route, and the expected number of warnings. YAML turns a line
-    // break into a space or keeps it, which changes a pattern: the first four cases break one after
-    // `|`. The others are harmless, because their breaks are outside of the patterns, escaped with
-    // a backslash, or in a value that is no pattern.
+fn warns_about_line_break_in_regex() {
+    // YAML either keeps a line break or folds it into a space, and both change a pattern. The first
+    // four cases break a pattern after `|`. In the rest, the break is harmless because it is
+    // outside the pattern, escaped, or in a non-regex value.
     for (route, expected) in [
         ("condition: >\n      proc.name regex \"a|\n      b\"", 1),
         ("condition: |\n      proc.name regex 'a|\n      b'", 1),
@@ -764,7 +757,7 @@ fn regular_expression_that_yaml_has_folded_is_a_warning() {
     ] {
         let route = format!("route:\n  receiver: default\n  routes:\n  - {route}\n");
         let warnings = parse(
-            &SMALLEST.replace("route: {receiver: default}\n", &route),
+            &MINIMAL.replace("route: {receiver: default}\n", &route),
             &[],
         )
         .unwrap()
@@ -773,25 +766,25 @@ fn regular_expression_that_yaml_has_folded_is_a_warning() {
         assert!(
             warnings
                 .iter()
-                .all(|it| it.to_string().contains("continues in the next line")),
+                .all(|warning| warning.to_string().contains("spans multiple lines")),
             "{warnings:?}"
         );
     }
 }
 
-/// Spoils each key of the example configuration in turn. The errors must point into the file.
+/// Breaks each key in the example configuration in turn and checks the error locations.
 #[test]
-fn each_key_can_be_removed_misspelt_and_of_the_wrong_type() {
+fn locates_missing_misspelled_and_wrongly_typed_keys() {
     use serde_json::{Value, json};
 
-    // Collects each key, with the JSON pointer of the object that has the key.
-    fn pointers(value: &Value, pointer: &str, found: &mut Vec<(String, String)>) {
+    // Collects every key along with its parent object's JSON pointer.
+    fn collect_keys(value: &Value, pointer: &str, found: &mut Vec<(String, String)>) {
         for (key, value) in value.as_object().into_iter().flatten() {
             found.push((pointer.to_owned(), key.clone()));
-            pointers(value, &format!("{pointer}/{key}"), found);
+            collect_keys(value, &format!("{pointer}/{key}"), found);
         }
         for (index, item) in value.as_array().into_iter().flatten().enumerate() {
-            pointers(item, &format!("{pointer}/{index}"), found);
+            collect_keys(item, &format!("{pointer}/{index}"), found);
         }
     }
 
@@ -800,14 +793,13 @@ fn each_key_can_be_removed_misspelt_and_of_the_wrong_type() {
             .unwrap()[0]
             .to_json();
     let mut keys = Vec::new();
-    pointers(&example, "", &mut keys);
+    collect_keys(&example, "", &mut keys);
     assert!(keys.len() > 50, "found only {} keys", keys.len());
 
     let mut problems = Vec::new();
     for (parent, key) in keys {
-        // Parses the example, written as JSON, with this key replaced or, with `None`, removed. The
-        // value `WRONG` becomes a nested list, which is the wrong type for every key. Returns the
-        // `FILE:LINE:` of that value, and the errors.
+        // Parses the example with this key replaced, or removed if `None`. `WRONG` becomes a nested
+        // list, which no key accepts. Returns that value's `FILE:LINE:` and the errors.
         let parse_with = |key_and_value: Option<(&str, Value)>| {
             let mut changed = example.clone();
             let entries = changed
@@ -834,7 +826,7 @@ fn each_key_can_be_removed_misspelt_and_of_the_wrong_type() {
             )
         };
 
-        // A missing key may be fine, but each error about it must name the file.
+        // The key may be optional, but any resulting error must name the file.
         let (_, errors_without_key) = parse_with(None);
         problems.extend(
             errors_without_key
@@ -842,13 +834,13 @@ fn each_key_can_be_removed_misspelt_and_of_the_wrong_type() {
                 .filter(|error| !error.starts_with("aggregator.yaml:")),
         );
 
-        // A wrong type and a misspelt key must each be reported in their line.
-        let misspelt = format!("{key}x");
-        for name in [key.clone(), misspelt] {
-            let (place, errors) = parse_with(Some((&name, json!("WRONG"))));
-            if !errors.iter().any(|error| error.starts_with(&place)) {
+        // Wrong types and misspelled keys must be reported on the offending line.
+        let misspelled = format!("{key}x");
+        for name in [key.clone(), misspelled] {
+            let (location, errors) = parse_with(Some((&name, json!("WRONG"))));
+            if !errors.iter().any(|error| error.starts_with(&location)) {
                 problems.push(format!(
-                    "{parent}/{name}: expected {place}, found {errors:?}"
+                    "{parent}/{name}: expected {location}, found {errors:?}"
                 ));
             }
         }

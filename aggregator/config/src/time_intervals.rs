@@ -1,4 +1,4 @@
-//! `time_intervals`, in the format of Alertmanager.
+//! Parses Alertmanager-style `time_intervals`.
 
 use std::ops::RangeInclusive;
 use std::sync::Arc;
@@ -53,7 +53,7 @@ pub(super) fn time_intervals(
         }
         let periods = time_intervals
             .into_iter()
-            .map(|raw| period(raw, document))
+            .map(|raw| parse_period(raw, document))
             .collect();
         intervals.push(Arc::new(TimeInterval {
             name: name.value.into(),
@@ -63,7 +63,7 @@ pub(super) fn time_intervals(
     intervals
 }
 
-/// Returns the time intervals that a route names, and reports unknown names.
+/// Resolves a route's time interval names and reports any that are unknown.
 pub(super) fn find_intervals(
     names: &[Located<String>],
     intervals: &[Arc<TimeInterval>],
@@ -84,35 +84,32 @@ pub(super) fn find_intervals(
     found
 }
 
-/// Parses one period of a time interval. `ranges` parses a list of values and `FIRST:LAST` ranges.
-/// Its arguments are the list, what an error message says was expected, and the parser for one
-/// value.
-fn period(raw: RawPeriod, document: &mut Document) -> Period {
+fn parse_period(raw: RawPeriod, document: &mut Document) -> Period {
     Period {
         times: raw
             .times
             .iter()
-            .map(|times| minutes(times, document))
+            .map(|times| minute_range(times, document))
             .collect(),
-        weekdays: ranges(
+        weekdays: parse_ranges(
             &raw.weekdays,
             "`monday` or `monday:friday`",
             |text| index_of_name(&WEEKDAYS, text),
             document,
         ),
-        days_of_month: ranges(
+        days_of_month: parse_ranges(
             &raw.days_of_month,
             "days such as `1:5` or `-3:-1`",
             parse_day,
             document,
         ),
-        months: ranges(
+        months: parse_ranges(
             &raw.months,
             "months such as `may:august` or `5:8`",
             parse_month,
             document,
         ),
-        years: ranges(
+        years: parse_ranges(
             &raw.years,
             "years such as `2026` or `2026:2028`",
             |text| parse_number(text, 1970..=9999),
@@ -128,19 +125,19 @@ fn parse_number(text: &str, range: RangeInclusive<i16>) -> Option<i16> {
     text.parse().ok().filter(|number| range.contains(number))
 }
 
-/// Parses a day of the month. Negative days count from its end.
+/// Parses a day of the month. Negative days count back from the end of the month.
 fn parse_day(text: &str) -> Option<i16> {
     parse_number(text, -31..=31).filter(|day| *day != 0)
 }
 
-/// Parses the name or the number of a month.
+/// Parses a month name or number.
 fn parse_month(text: &str) -> Option<i16> {
     index_of_name(&MONTHS, text)
         .map(|index| index + 1)
         .or_else(|| parse_number(text, 1..=12))
 }
 
-/// Parses `HH:MM` as the minutes since midnight.
+/// Parses `HH:MM` into minutes since midnight.
 fn parse_time(text: &str) -> Option<i16> {
     let (hour, minute) = text.split_once(':')?;
     if hour.len() != 2 || minute.len() != 2 {
@@ -166,28 +163,28 @@ fn minute_of_day(time: &Located<String>, document: &mut Document) -> Option<i16>
     minute
 }
 
-/// Converts a part of a day to a range of minutes since midnight.
-fn minutes(times: &RawTimes, document: &mut Document) -> std::ops::Range<i16> {
+/// Converts a time-of-day range to minutes since midnight.
+fn minute_range(times: &RawTimes, document: &mut Document) -> std::ops::Range<i16> {
     let start = minute_of_day(&times.start_time, document);
     let end = minute_of_day(&times.end_time, document);
     if start.zip(end).is_some_and(|(start, end)| start >= end) {
         document.error(
             &times.end_time,
-            "expected a time after `start_time`; for a night, add one range for each day",
+            "expected a time after `start_time`; to span midnight, use two ranges",
         );
     }
     start.unwrap_or_default()..end.unwrap_or_default()
 }
 
 /// Parses values and ranges such as `1` and `1:5`.
-fn ranges(
-    texts: &[Located<String>],
+fn parse_ranges(
+    values: &[Located<String>],
     expected: &str,
     parse: impl Fn(&str) -> Option<i16>,
     document: &mut Document,
 ) -> Vec<RangeInclusive<i16>> {
     let mut ranges = Vec::new();
-    for text in texts {
+    for text in values {
         let (start, end) = text
             .value
             .split_once(':')
@@ -217,7 +214,8 @@ fn time_zone(name: &Located<String>, document: &mut Document) -> TimeZone {
     }
     TimeZone::get(&name.value).unwrap_or_else(|_| {
         let message = format!(
-            "unknown time zone `{}`: expected a name such as Europe/Berlin, and the package tzdata",
+            "unknown time zone `{}`; use a name such as Europe/Berlin and make sure that tzdata \
+             is installed",
             name.value
         );
         document.error(name, message);

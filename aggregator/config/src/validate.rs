@@ -1,5 +1,4 @@
-//! Converts the file as written to the configuration: applies defaults, and checks ranges and
-//! names.
+//! Validates the raw configuration and applies defaults.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -16,7 +15,7 @@ use tiercel_detection::search::{Lists, SearchCondition};
 use tiercel_history::{ClickHouseOptions, Retention};
 use tiercel_http_client::{HttpOptions, OptionError, is_confidential};
 use tiercel_notify::{AlertTemplate, Receivers, check_label, read_matchers};
-use tiercel_raft::{Member, NodeId, check_address};
+use tiercel_raft::{Member, MemberId, check_address};
 use tiercel_state::{Access, GroupBy, InhibitRule, Policy, Route, Router, TimeInterval};
 use tiercel_tls::ClientRole;
 
@@ -36,28 +35,27 @@ const fn seconds(seconds: u64) -> TimeSpan {
     TimeSpan(Duration::from_secs(seconds))
 }
 
-const SHORTEST: TimeSpan = TimeSpan(Duration::from_millis(1));
-/// Limit for windows and intervals. It bounds memory, because findings are kept for twice as long
-/// as their window or interval.
-const LONGEST: TimeSpan = seconds(24 * 3600);
-const WINDOW_RANGE: RangeInclusive<TimeSpan> = SHORTEST..=LONGEST;
+const DURATION_MIN: TimeSpan = TimeSpan(Duration::from_millis(1));
+/// Maximum window or interval. This bounds memory use because findings are kept for twice their
+/// window or interval.
+const WINDOW_MAX: TimeSpan = seconds(24 * 3600);
+const WINDOW_RANGE: RangeInclusive<TimeSpan> = DURATION_MIN..=WINDOW_MAX;
 
-/// The defaults of heartbeat and election timeout are long, because an unnecessary election costs
-/// more than a late one: a slow fsync or a busy machine must not cause one.
+/// The default heartbeat interval and election timeout are conservative because a spurious election
+/// costs more than a late one. A slow fsync or a busy machine must not trigger an election.
 const HEARTBEAT_INTERVAL_DEFAULT: TimeSpan = TimeSpan(Duration::from_millis(250));
-/// The default must be well above the leader's lease, which is half of the longest election
-/// timeout. A vote needs the time in between to reach two disks, before another node becomes a
-/// candidate.
+/// Must be well above the leader lease, which is half the maximum election timeout. The margin lets
+/// a vote reach two disks before another member starts an election.
 const ELECTION_TIMEOUT_MIN_DEFAULT: TimeSpan = seconds(2);
 const ELECTION_TIMEOUT_MAX_DEFAULT: TimeSpan = seconds(3);
-/// An election timeout must outlast some lost heartbeats.
+/// The election timeout must tolerate a few lost heartbeats.
 const HEARTBEATS_PER_ELECTION_MIN: u32 = 3;
-/// A checksum reads a copy of the state: the cost is not noticeable at this interval.
+/// Checksumming reads a copy of the state, but the cost is negligible at this interval.
 const CHECKSUM_INTERVAL_DEFAULT: TimeSpan = seconds(300);
 
-/// Limit for the sections that all members share. Each member keeps ten versions in memory, and a
-/// version is one entry of the log. The limit is half of the largest body that the API accepts,
-/// because the API gets the whole file as JSON.
+/// Maximum size of the shared sections. Each version is a single log entry, and every member keeps
+/// ten versions in memory. This is half the API's body limit because the API receives the whole
+/// file as JSON.
 const SHARED_BYTES_MAX: usize = 128 << 10;
 
 const DEDUP_WINDOW_DEFAULT: TimeSpan = seconds(300);
@@ -65,16 +63,16 @@ const RATE_LIMIT_DEFAULT: u32 = 60;
 const SUMMARY_INTERVAL_DEFAULT: TimeSpan = seconds(60);
 
 const OFFLINE_AFTER_DEFAULT: TimeSpan = seconds(60);
-/// A healthy agent can be silent for 45 seconds: 10 between heartbeats, 25 to notice that its
-/// aggregator has failed, and 10 to try a second failed aggregator.
+/// A healthy agent can be silent for 45 seconds: 10 between heartbeats, 25 to detect that its
+/// aggregator failed, and 10 to try a second aggregator that is also down.
 const OFFLINE_AFTER_MIN: TimeSpan = seconds(45);
 
-/// The first finding of a group is sent at once, because every delay helps an attacker.
+/// A group's first finding is sent immediately because any delay helps an attacker.
 const GROUP_WAIT_DEFAULT: TimeSpan = seconds(0);
 const GROUP_INTERVAL_DEFAULT: TimeSpan = seconds(300);
 const REPEAT_INTERVAL_DEFAULT: TimeSpan = seconds(4 * 3600);
 const ROUTE_DEPTH_MAX: usize = 16;
-/// Properties that an alert gets only after routing, so that conditions of routes cannot test them.
+/// Properties that are only set after routing, so route conditions can't use them.
 const ROUTING_RESULTS: [&str; 3] = ["outcome", "notified", "fingerprint"];
 const RESOLVE_TIMEOUT_DEFAULT: TimeSpan = seconds(300);
 
@@ -87,24 +85,24 @@ const BACKUPS_KEPT_DEFAULT: BackupRetention = BackupRetention::Newest(14);
 const WATCHDOG_INTERVAL_MIN: TimeSpan = seconds(1);
 const WATCHDOG_INTERVAL_DEFAULT: TimeSpan = seconds(60);
 
-/// Limit for `agent_ca.renewal_grace`. It must be shorter than the time for which the state
-/// remembers removed agents, so that a removed agent cannot renew its certificate.
+/// Must be shorter than the time that the cluster remembers removed agents. Otherwise, a removed
+/// agent could renew its certificate.
 const RENEWAL_GRACE_MAX: TimeSpan = seconds(365 * 24 * 3600);
 const RENEWAL_GRACE_DEFAULT: TimeSpan = seconds(90 * 24 * 3600);
 
 const KUBERNETES_URL_DEFAULT: &str = "https://kubernetes.default.svc";
 const SERVICE_ACCOUNT_DIRECTORY: &str = "/var/run/secrets/kubernetes.io/serviceaccount";
 
-/// Checks the sections of this node. Errors are reported to `document`, and an invalid value is
-/// replaced by its default.
+/// Validates the member-specific sections. Invalid values are reported to `document` and replaced
+/// with defaults.
 pub(super) fn validate(raw: RawConfig, shared: SharedConfig, document: &mut Document) -> Config {
-    check_node_id(raw.member.id.as_ref(), &raw.cluster, document);
+    check_member_id(raw.member.id.as_ref(), &raw.cluster, document);
 
     let agent_token_file = raw.agent_ca.as_ref().and_then(|ca| ca.token_file.clone());
 
     Config {
-        node_id: raw.member.id.map(|id| id.value),
-        node_name: raw.member.name,
+        member_id: raw.member.id.map(|id| id.value),
+        member_name: raw.member.name,
         data_dir: raw.data_dir.unwrap_or_else(|| DEFAULT_DATA_DIR.into()),
         listen: listen(raw.listen, document),
         http_input_tls: raw.http_input.tls.map(|tls| HttpInputTls {
@@ -143,24 +141,22 @@ pub(super) fn validate(raw: RawConfig, shared: SharedConfig, document: &mut Docu
         agent_ca: raw.agent_ca.map(|ca| agent_ca(ca, document)),
         notes: raw.notes,
         file_errors: Vec::new(),
-        // The caller fills in the text of the file.
+        // Filled in by the caller.
         text: String::new(),
         shared: Arc::new(shared),
-        // The keys of the sections of this node, by which a reload finds out what has changed.
         keys: document.part::<RawConfig>().keys,
-        // This field must be the last, because the lines above add the warnings to the document.
+        // Keep this field last because the initializers above add warnings.
         warnings: document.warnings(),
     }
 }
 
-/// Checks the sections that all members share. Errors are reported to `document`, and an invalid
-/// value is replaced by its default.
+/// Validates the shared sections. Invalid values are reported to `document` and replaced with
+/// defaults.
 pub(super) fn validate_shared(raw: RawSharedConfig, document: &mut Document) -> SharedConfig {
-    // `source` has the text and the keys of the shared sections, without the rest of the file.
     let source = document.part::<RawSharedConfig>();
     if source.text.len() > SHARED_BYTES_MAX {
         let message = format!(
-            "the sections that all members share have {} bytes, expected at most {SHARED_BYTES_MAX}",
+            "the shared sections total {} bytes, expected at most {SHARED_BYTES_MAX}",
             source.text.len()
         );
         document.error(&document.root(), message);
@@ -183,11 +179,10 @@ pub(super) fn validate_shared(raw: RawSharedConfig, document: &mut Document) -> 
 
     let mut config = SharedConfig {
         policy: policy(raw.dedup, raw.rate_limit, document),
-        // `in_range` takes the configured value, the permitted range and the default.
         agents_offline_after: document
             .in_range(
                 raw.agents.offline_after,
-                OFFLINE_AFTER_MIN..=LONGEST,
+                OFFLINE_AFTER_MIN..=WINDOW_MAX,
                 OFFLINE_AFTER_DEFAULT,
             )
             .0,
@@ -214,15 +209,16 @@ pub(super) fn validate_shared(raw: RawSharedConfig, document: &mut Document) -> 
         source,
     };
 
-    // The loop pairs `names` with the entries, which works only if every entry has a name. An entry
-    // without a name is an error anyway, so the warnings can wait until it is corrected.
+    // `names` only lines up with the entries if every entry has a name. A missing name is already
+    // an error, so these warnings can wait until it is fixed.
     if names.len() == raw.receivers.len() {
         for (name, entry) in names.into_iter().zip(&raw.receivers) {
             if is_unused(&name, &config) {
                 document.warn(
                     &entry.child("name"),
-                    format!("no route uses the receiver `{name}`, so it gets no alerts"),
-                    "name it in `route.receiver` or in one of `route.routes`".to_owned(),
+                    format!("receiver `{name}` gets no alerts because no route uses it"),
+                    "reference it in `route.receiver` or in a route under `route.routes`"
+                        .to_owned(),
                 );
                 config.unused_receivers.push(name);
             }
@@ -231,7 +227,7 @@ pub(super) fn validate_shared(raw: RawSharedConfig, document: &mut Document) -> 
     config
 }
 
-/// Archives need no route, so only a notifying receiver can be unused.
+/// Archives bypass routing, so only notification receivers can be unused.
 fn is_unused(receiver: &str, config: &SharedConfig) -> bool {
     let routes = config.router.root.all();
     let is_routed = routes.iter().any(|(_, route)| &*route.receiver == receiver);
@@ -268,13 +264,19 @@ fn kubernetes(raw: RawKubernetes, document: &mut Document) -> KubernetesSettings
         );
     }
 
-    let of_this_pod = |file| Path::new(SERVICE_ACCOUNT_DIRECTORY).join(file);
+    let service_account_file = |file| Path::new(SERVICE_ACCOUNT_DIRECTORY).join(file);
     KubernetesSettings {
         agent_user: format!("system:serviceaccount:{namespace}:{name}"),
         api_server: HttpOptions {
             url: Some(raw.url.unwrap_or_else(|| KUBERNETES_URL_DEFAULT.to_owned())),
-            ca_file: Some(raw.ca_file.unwrap_or_else(|| of_this_pod("ca.crt"))),
-            bearer_token_file: Some(raw.token_file.unwrap_or_else(|| of_this_pod("token"))),
+            ca_file: Some(
+                raw.ca_file
+                    .unwrap_or_else(|| service_account_file("ca.crt")),
+            ),
+            bearer_token_file: Some(
+                raw.token_file
+                    .unwrap_or_else(|| service_account_file("token")),
+            ),
             ..HttpOptions::default()
         },
     }
@@ -293,13 +295,13 @@ fn external_url(url: Located<String>, document: &mut Document) -> String {
     url.value
 }
 
-/// Checks that `member.id` fits `cluster.members` and `cluster.join`.
-fn check_node_id(id: Option<&Located<NodeId>>, cluster: &RawCluster, document: &mut Document) {
+/// Checks that `member.id` is consistent with `cluster.members` and `cluster.join`.
+fn check_member_id(id: Option<&Located<MemberId>>, cluster: &RawCluster, document: &mut Document) {
     match (id, cluster.members.first()) {
         (Some(id), _) if cluster.join.is_some() => {
             document.error(
                 id,
-                "a member that joins receives its ID from the cluster; remove `member.id`",
+                "a joining member gets its ID from the cluster; remove `member.id`",
             );
         }
         (Some(id), Some(_))
@@ -308,23 +310,27 @@ fn check_node_id(id: Option<&Located<NodeId>>, cluster: &RawCluster, document: &
                 .iter()
                 .all(|member| member.value.id != id.value) =>
         {
-            document.error(id, format!("node {} is not in `cluster.members`", id.value));
+            document.error(
+                id,
+                format!("member {} is not in `cluster.members`", id.value),
+            );
         }
         (None, Some(first)) if cluster.join.is_none() => {
             document.error(
                 first,
-                "`member.id` is required with `cluster.members`: the ID of this member in the list",
+                "`member.id` is required with `cluster.members`; set it to this member's ID in \
+                 the list",
             );
         }
         (_, _) => {}
     }
 }
 
-/// Returns the addresses of the listeners, and reports invalid and duplicate ones to `document`.
+/// Resolves the listen addresses and reports any that are invalid or duplicated.
 fn listen(raw: RawListen, document: &mut Document) -> Listen {
     let raw = [raw.ingest, raw.raft, raw.http_input, raw.api, raw.api_http];
 
-    // The defaults have the order of `raw`. The empty text means that `api_http` is off.
+    // Same order as `raw`. An empty string disables `api_http`.
     let defaults = [
         "127.0.0.1:5050",
         "127.0.0.1:5051",
@@ -334,21 +340,20 @@ fn listen(raw: RawListen, document: &mut Document) -> Listen {
     ];
 
     let mut addresses = defaults.map(str::to_owned);
-    for (used, configured) in addresses.iter_mut().zip(&raw) {
+    for (effective, configured) in addresses.iter_mut().zip(&raw) {
         if let Some(address) = configured {
-            used.clone_from(&address.value);
+            effective.clone_from(&address.value);
         }
     }
 
     for address in raw.into_iter().flatten() {
-        // With port 0, the system chooses another port for each listener.
-        let listeners = addresses.iter().filter(|used| **used == address.value);
+        // With port 0, the OS picks a different port for each listener.
+        let listeners = addresses.iter().filter(|other| **other == address.value);
         if !address.value.ends_with(":0") && listeners.count() > 1 {
             document.error(&address, "another listener has the same address");
         }
 
-        // This reports an address that is not host:port. Its result is not needed.
-        self::address(address, document);
+        self::validate_address(address, document);
     }
 
     let [ingest, raft, http_input, api, api_http] = addresses;
@@ -361,7 +366,7 @@ fn listen(raw: RawListen, document: &mut Document) -> Listen {
     }
 }
 
-fn address(address: Located<String>, document: &mut Document) -> String {
+fn validate_address(address: Located<String>, document: &mut Document) -> String {
     if let Err(error) = check_address(&address.value) {
         document.error(&address, error.to_string());
     }
@@ -382,37 +387,38 @@ fn templated_fields(
     fields
 }
 
-/// Checks the section `cluster`, and fills in its defaults. Errors are reported to `document`.
+/// Validates the `cluster` section and applies its defaults.
 fn cluster(raw: RawCluster, document: &mut Document) -> Cluster {
-    // `in_range` takes the configured value, the permitted range and the default. The `_key`
-    // variables keep the place of a configured value in the file, for later errors.
-    let interval_key = raw.heartbeat_interval.clone();
+    // Keep the source locations for the cross-field checks below.
+    let interval_location = raw.heartbeat_interval.clone();
     let TimeSpan(interval) = document.in_range(
         raw.heartbeat_interval,
-        SHORTEST..,
+        DURATION_MIN..,
         HEARTBEAT_INTERVAL_DEFAULT,
     );
 
     let timeout = raw.election_timeout;
-    let timeout_key = timeout.min.clone().or_else(|| timeout.max.clone());
-    let TimeSpan(min) = document.in_range(timeout.min, SHORTEST.., ELECTION_TIMEOUT_MIN_DEFAULT);
-    let TimeSpan(max) = document.in_range(timeout.max, SHORTEST.., ELECTION_TIMEOUT_MAX_DEFAULT);
+    let timeout_location = timeout.min.clone().or_else(|| timeout.max.clone());
+    let TimeSpan(min) =
+        document.in_range(timeout.min, DURATION_MIN.., ELECTION_TIMEOUT_MIN_DEFAULT);
+    let TimeSpan(max) =
+        document.in_range(timeout.max, DURATION_MIN.., ELECTION_TIMEOUT_MAX_DEFAULT);
 
-    // The defaults agree with each other, so an error is shown at a key that is configured.
-    if let Some(key) = &timeout_key
+    // The defaults are consistent with each other, so report conflicts at a key that the user set.
+    if let Some(key) = &timeout_location
         && min >= max
     {
         document.error(
             key,
-            "`min` must be below `max`, or all nodes become candidates at the same time",
+            "`min` must be less than `max`, or all members would start elections at the same time",
         );
     }
     if min < interval * HEARTBEATS_PER_ELECTION_MIN {
         let requirement =
             format!("must be at least {HEARTBEATS_PER_ELECTION_MIN} heartbeat intervals");
-        if let Some(key) = &timeout_key {
+        if let Some(key) = &timeout_location {
             document.error(key, format!("`min` {requirement}"));
-        } else if let Some(key) = &interval_key {
+        } else if let Some(key) = &interval_location {
             document.error(
                 key,
                 format!("`election_timeout.min` is {min:?}, but {requirement}"),
@@ -428,21 +434,31 @@ fn cluster(raw: RawCluster, document: &mut Document) -> Cluster {
         election_timeout_min: min,
         election_timeout_max: max,
         checksum_interval: document
-            .in_range(raw.checksum_interval, SHORTEST.., CHECKSUM_INTERVAL_DEFAULT)
+            .in_range(
+                raw.checksum_interval,
+                DURATION_MIN..,
+                CHECKSUM_INTERVAL_DEFAULT,
+            )
             .0,
     }
 }
 
-fn members(raw: Vec<Located<RawMember>>, document: &mut Document) -> BTreeMap<NodeId, Member> {
+fn members(raw: Vec<Located<RawMember>>, document: &mut Document) -> BTreeMap<MemberId, Member> {
     let mut members = BTreeMap::new();
     for member in raw {
         if members.contains_key(&member.value.id) {
-            document.error(&member, format!("node {} is listed twice", member.value.id));
+            document.error(
+                &member,
+                format!("member {} is listed twice", member.value.id),
+            );
         }
         let RawMember { id, raft, ingest } = member.value;
         members.insert(
             id,
-            Member::at(address(raft, document), address(ingest, document)),
+            Member::at(
+                validate_address(raft, document),
+                validate_address(ingest, document),
+            ),
         );
     }
     members
@@ -482,7 +498,8 @@ impl ReceiverNames<'_> {
             .any(|(archive, _)| archive == name.value)
         {
             let message = format!(
-                "receiver `{}` is an archive, which gets every alert without a route; for notifications, set `mode: notify`",
+                "receiver `{}` is an archive, which bypasses routing and gets every alert; set \
+                 `mode: notify` to route notifications to it",
                 name.value
             );
             document.error(name, message);
@@ -491,23 +508,23 @@ impl ReceiverNames<'_> {
     }
 }
 
-/// What routes refer to by name.
+/// Named definitions that routes can reference.
 struct Definitions<'a> {
     receivers: &'a ReceiverNames<'a>,
     time_intervals: Vec<Arc<TimeInterval>>,
     lists: Lists,
 }
 
-/// Settings of a route that its children inherit.
+/// Route settings that child routes inherit.
 #[derive(Debug, Clone)]
-struct Inherited {
+struct RouteSettings {
     receiver: Text,
-    /// The labels of `group_by`. With `None`, each finding is sent alone.
+    /// The `group_by` labels, or `None` to send each finding separately.
     labels: Option<Vec<Text>>,
     wait: TimeSpan,
     interval: TimeSpan,
     repeat: TimeSpan,
-    /// Whether an incident is one thread. With `None`, that depends on the kind of the receiver.
+    /// Whether to thread notifications by incident, or `None` for the receiver type's default.
     incidents: Option<bool>,
 }
 
@@ -522,11 +539,12 @@ fn root_route(
     if let Some(condition) = raw.value.matchers.first().or(raw.value.condition.as_ref()) {
         document.error(
             condition,
-            "the top route must match all alerts; move `matchers` and `condition` to a child in `routes`",
+            "the root route must match all alerts; move `matchers` and `condition` to a child \
+             route under `routes`",
         );
     }
 
-    let defaults = Inherited {
+    let defaults = RouteSettings {
         receiver: Text::default(),
         labels: None,
         wait: GROUP_WAIT_DEFAULT,
@@ -537,10 +555,10 @@ fn root_route(
     route(raw, &defaults, 0, definitions, document)
 }
 
-/// Converts a route and its children. Settings that the route does not have are those of `parent`.
+/// Converts a route and its children. Unset values are inherited from `parent`.
 fn route(
     raw: Located<RawRoute>,
-    parent: &Inherited,
+    parent: &RouteSettings,
     depth: usize,
     definitions: &Definitions<'_>,
     document: &mut Document,
@@ -548,26 +566,24 @@ fn route(
     if depth > ROUTE_DEPTH_MAX {
         document.error(
             &raw,
-            format!("routes are nested more than {ROUTE_DEPTH_MAX} deep"),
+            format!("routes are nested more than {ROUTE_DEPTH_MAX} levels deep"),
         );
         return Route::root(parent.receiver.clone(), Vec::new());
     }
 
     let raw = raw.value;
-    let own = Inherited {
+    let settings = RouteSettings {
         receiver: raw.receiver.map_or_else(
             || parent.receiver.clone(),
             |name| definitions.receivers.find(&name, document),
         ),
         labels: match raw.group_by {
             None => parent.labels.clone(),
-            // As in Alertmanager, `...` groups by all labels. Each finding is then a group of its
-            // own, so grouping is turned off.
+            // As in Alertmanager, `...` groups by all labels, which effectively disables grouping.
             Some(labels) if labels.iter().any(|label| label.value == "...") => None,
             Some(names) => Some(labels(&names, document)),
         },
-        // The last argument of `in_range` is the value to use if the route has none.
-        wait: document.in_range(raw.group_wait, ..=LONGEST, parent.wait),
+        wait: document.in_range(raw.group_wait, ..=WINDOW_MAX, parent.wait),
         interval: document.in_range(raw.group_interval, WINDOW_RANGE, parent.interval),
         repeat: document.in_range(raw.repeat_interval, WINDOW_RANGE, parent.repeat),
         incidents: raw.incidents.or(parent.incidents),
@@ -576,7 +592,7 @@ fn route(
     let children = raw
         .routes
         .into_iter()
-        .map(|child| route(child, &own, depth + 1, definitions, document))
+        .map(|child| route(child, &settings, depth + 1, definitions, document))
         .collect();
 
     Route {
@@ -594,30 +610,33 @@ fn route(
             &definitions.time_intervals,
             document,
         ),
-        group_by: own.labels.map(|labels| GroupBy {
+        group_by: settings.labels.map(|labels| GroupBy {
             labels,
-            wait_ms: milliseconds(own.wait),
-            interval_ms: milliseconds(own.interval),
-            repeat_interval_ms: milliseconds(own.repeat),
+            wait_ms: milliseconds(settings.wait),
+            interval_ms: milliseconds(settings.interval),
+            repeat_interval_ms: milliseconds(settings.repeat),
         }),
-        // By default, receivers that people read get one thread for each incident.
-        incidents: own
-            .incidents
-            .unwrap_or_else(|| definitions.receivers.receivers.is_for_people(&own.receiver)),
-        receiver: own.receiver,
+        // By default, human-facing receivers get one thread per incident.
+        incidents: settings.incidents.unwrap_or_else(|| {
+            definitions
+                .receivers
+                .receivers
+                .is_human_facing(&settings.receiver)
+        }),
+        receiver: settings.receiver,
         continue_matching: raw.r#continue,
         children,
     }
 }
 
-/// Parses the condition of a route.
+/// Parses a route's condition.
 fn condition(
     text: &Located<String>,
     lists: &Lists,
     document: &mut Document,
 ) -> Option<Arc<SearchCondition>> {
     // A line break in YAML can add a space to a regular expression.
-    warn_of_folded_patterns(text, document);
+    warn_about_folded_patterns(text, document);
 
     let condition = match SearchCondition::with_lists(&text.value, lists) {
         Ok(condition) => condition,
@@ -627,7 +646,6 @@ fn condition(
         }
     };
 
-    // A route cannot depend on the results of routing, such as the outcome of the alert.
     if let Some(field) = condition
         .fields()
         .iter()
@@ -635,7 +653,7 @@ fn condition(
     {
         document.error(
             text,
-            format!("`{}` is known only after routing", field.name()),
+            format!("`{}` is only available after routing", field.name()),
         );
         return None;
     }
@@ -643,19 +661,19 @@ fn condition(
     Some(Arc::new(condition))
 }
 
-/// Warns if YAML has joined lines within the quoted pattern after an operator `regex`.
-fn warn_of_folded_patterns(text: &Located<String>, document: &mut Document) {
+/// Warns if YAML joined lines inside the quoted pattern of a `regex` operator.
+fn warn_about_folded_patterns(text: &Located<String>, document: &mut Document) {
     for (position, operator) in text.value.match_indices("regex") {
         let pattern = text.value[position + operator.len()..].trim_start();
         let Some(quote @ ('"' | '\'')) = pattern.chars().next() else {
             continue;
         };
 
-        // The pattern ends at the next quote that is not escaped.
+        // The pattern ends at the next unescaped quote.
         let mut quotes = pattern.match_indices(quote).skip(1);
         if let Some((end, _)) = quotes.find(|(end, _)| !pattern[..*end].ends_with('\\')) {
             let start = text.value.len() - pattern.len();
-            document.warn_of_folding(text, start..start + end + 1);
+            document.warn_if_folded(text, start..start + end + 1);
         }
     }
 }
@@ -694,7 +712,11 @@ fn retention(raw: RawHistory, document: &mut Document) -> Retention {
     let default = Retention::default();
     Retention {
         age_max: document
-            .in_range(raw.retention_time, SHORTEST.., TimeSpan(default.age_max))
+            .in_range(
+                raw.retention_time,
+                DURATION_MIN..,
+                TimeSpan(default.age_max),
+            )
             .0,
         bytes_max: raw
             .retention_size
@@ -710,17 +732,17 @@ fn clickhouse(raw: &RawHistory, document: &mut Document) -> Option<ClickHouseOpt
     let Some(section) = &raw.clickhouse else {
         document.error(
             backend,
-            "`history.clickhouse` is required, with the URL of ClickHouse",
+            "`history.clickhouse` is required and must include the ClickHouse URL",
         );
         return None;
     };
 
-    let (http, given) = document.read_with_further_keys::<HttpOptions>(section, &["table"])?;
+    let (http, extra) = document.read_with_extra_keys::<HttpOptions>(section, &["table"])?;
     if let Err(OptionError { key, reason }) = http.client(&[]) {
         document.error_in(section, key, reason);
     }
 
-    let table = given
+    let table = extra
         .get("table")
         .and_then(|table| document.read(table))
         .unwrap_or_else(|| "falco".to_owned());
@@ -741,7 +763,7 @@ fn schedule(raw: RawBackup, document: &mut Document) -> Schedule {
     }
 }
 
-/// Parses `backup.keep`, which is a number of backups or their maximum age.
+/// Parses `backup.keep`, which is either a count or a maximum age.
 fn backup_retention(text: &Located<String>, document: &mut Document) -> BackupRetention {
     let keep = match text.value.parse() {
         Ok(0) => None,
@@ -777,8 +799,7 @@ fn watchdog(raw: RawWatchdog, receivers: &ReceiverNames<'_>, document: &mut Docu
     }
 }
 
-/// Converts the bearer tokens. Their names must differ, because they identify authors in the audit
-/// log.
+/// Converts the bearer tokens. Names must be unique because they identify authors in the audit log.
 fn tokens(raw: Vec<RawToken>, document: &mut Document) -> Vec<ApiToken> {
     let mut tokens: Vec<ApiToken> = Vec::new();
     for RawToken {
@@ -808,9 +829,9 @@ fn client_role(raw: RawClientRole) -> ClientRole {
     }
 }
 
-/// Checks the settings for single sign-on, and fills in their defaults.
+/// Validates the single sign-on settings and applies their defaults.
 fn oidc(raw: RawOidc, document: &mut Document) -> OidcSettings {
-    // Only TLS proves that the keys for ID tokens come from the provider.
+    // TLS is the only guarantee that the ID token signing keys come from the provider.
     let issuer_url = raw.issuer_url.value.parse();
     if !issuer_url.is_ok_and(|url| is_confidential(&url)) {
         document.error(&raw.issuer_url, "expected an https URL");
@@ -854,16 +875,15 @@ fn oidc_role(raw: RawOidcRole, document: &mut Document) -> OidcRole {
     }
 }
 
-/// Parses the addresses of the trusted proxies, and checks that `user_header` is not set without
-/// any.
+/// Parses the trusted proxy addresses. `user_header` requires at least one.
 fn api_proxy(raw: RawApiProxy, document: &mut Document) -> ApiProxy {
     let RawApiProxy {
-        addresses: texts,
+        addresses: raw_addresses,
         user_header,
     } = raw;
 
     let mut addresses = Vec::new();
-    for text in &texts {
+    for text in &raw_addresses {
         match text
             .value
             .parse::<IpNet>()
@@ -877,10 +897,10 @@ fn api_proxy(raw: RawApiProxy, document: &mut Document) -> ApiProxy {
         }
     }
 
-    if let Some(header) = user_header.as_ref().filter(|_| texts.is_empty()) {
+    if let Some(header) = user_header.as_ref().filter(|_| raw_addresses.is_empty()) {
         document.error(
             header,
-            "`api.proxy.addresses` is required: only these proxies can send the header",
+            "`api.proxy.addresses` is required because only trusted proxies may send this header",
         );
     }
 

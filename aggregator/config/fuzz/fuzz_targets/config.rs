@@ -1,5 +1,5 @@
-//! Fuzzes `aggregator.yaml`: reading it must end, without a panic, and a rejected file must have an
-//! error with a line.
+//! Fuzzes the `aggregator.yaml` parser. It must terminate without panicking, and every rejected
+//! file must produce an error with a location.
 
 #![no_main]
 

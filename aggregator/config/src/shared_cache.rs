@@ -1,7 +1,8 @@
-//! A copy of the shared configuration that the node uses, for `tiercel-aggregator check`.
+//! Caches the active shared configuration on disk for `tiercel-aggregator check`.
 //!
-//! If `aggregator.yaml` has no shared sections, the routes and receivers are only in the replicated
-//! state. `check` cannot open that state while the node runs, and must also work while it does not.
+//! If `aggregator.yaml` has no shared sections, routes and receivers exist only in the replicated
+//! state. `check` can't open that state while the member is running, and it must also work when the
+//! member is stopped.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -15,24 +16,25 @@ use crate::{Config, SharedConfig, read_shared};
 
 const FILE_NAME: &str = "shared-in-use.yaml";
 
-/// What [`Config::check_shared_in_use`] has found.
+/// The result of [`Config::check_active_shared`].
 #[derive(Debug)]
 pub enum SharedCheck {
-    /// The file has the shared sections, so they were validated with it.
+    /// The shared sections are in the file and were validated with it.
     InFile,
-    /// The node has not got the shared configuration from the cluster yet, or has failed to keep a
-    /// copy of it.
-    NoCopy,
-    /// The node can use all of the shared configuration.
+    /// This member hasn't received the shared configuration yet, or failed to cache it.
+    NotCached,
+    /// The cached configuration is fully usable on this member.
     Valid(Vec<ConfigWarning>),
 }
 
 impl Config {
-    /// Validates the shared configuration that this node has last used, if the file has none.
+    /// Validates this member's last active shared configuration if the file has no shared sections.
     ///
     /// # Errors
-    /// If the user of this process cannot use a part of it, such as a secret of a receiver.
-    pub fn check_shared_in_use(&self) -> anyhow::Result<SharedCheck> {
+    ///
+    /// Fails if any part of it is unusable by the current user, such as an unreadable receiver
+    /// secret.
+    pub fn check_active_shared(&self) -> anyhow::Result<SharedCheck> {
         if !self.shared.is_absent() {
             return Ok(SharedCheck::InFile);
         }
@@ -40,7 +42,7 @@ impl Config {
         let path = self.data_dir.join(FILE_NAME);
         let text = match fs::read_to_string(&path) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
-                return Ok(SharedCheck::NoCopy);
+                return Ok(SharedCheck::NotCached);
             }
             result => result.with_context(|| format!("failed to read {}", path.display()))?,
         };
@@ -53,29 +55,28 @@ impl Config {
     }
 }
 
-/// Writes the copy, unless it is up to date. Only the owner can read it, because the configuration
-/// may contain secrets. If writing fails, as on a full disk, the outdated copy is removed, so that
-/// `check` does not judge a configuration that is no longer used.
-pub(crate) async fn keep_copy(config: Arc<SharedConfig>, data_dir: &Path) {
+/// Updates the cached copy, which is readable only by its owner because it may contain secrets. If
+/// the write fails, for example on a full disk, the stale copy is removed so that `check` doesn't
+/// validate the wrong configuration.
+pub(crate) async fn save(config: Arc<SharedConfig>, data_dir: &Path) {
     if config.is_absent() {
         return;
     }
 
     let path = data_dir.join(FILE_NAME);
-    let written = tokio::task::spawn_blocking(move || {
+    let task = tokio::task::spawn_blocking(move || {
         let text = &config.source.text;
         if fs::read_to_string(&path).is_ok_and(|copy| copy == *text) {
             return Ok(());
         }
         write_atomically(&path, text.as_bytes(), Durability::Synced).inspect_err(|_| {
-            // A failure to remove the outdated copy is ignored, because there may be no such copy.
-            // The error of the write is reported instead.
+            // There may be no stale copy to remove. Either way, report the write error.
             drop(fs::remove_file(&path));
         })
     });
 
-    if let Ok(Err(error)) = written.await {
-        tracing::warn!(%error, "failed to keep a copy of the shared configuration in `data_dir`");
+    if let Ok(Err(error)) = task.await {
+        tracing::warn!(%error, "failed to cache the shared configuration in `data_dir`");
     }
 }
 
@@ -89,15 +90,15 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn copy_that_cannot_be_replaced_is_removed() {
+    async fn failed_write_removes_stale_copy() {
         let data_dir = tempfile::tempdir().unwrap();
         let copy = data_dir.path().join(FILE_NAME);
-        keep_copy(with_receiver("first"), data_dir.path()).await;
+        save(with_receiver("first"), data_dir.path()).await;
         assert!(fs::read_to_string(&copy).unwrap().contains("first"));
 
-        // A directory in the place of the temporary file makes the next write fail.
+        // A directory at the temporary file's path makes the next write fail.
         fs::create_dir(copy.with_added_extension("partial")).unwrap();
-        keep_copy(with_receiver("second"), data_dir.path()).await;
+        save(with_receiver("second"), data_dir.path()).await;
         assert!(!copy.exists());
     }
 }
