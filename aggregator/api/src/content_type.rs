@@ -1,9 +1,9 @@
-//! The content type of a request.
+//! Request content type checks.
 
 use axum::http::HeaderMap;
 use axum::http::header::CONTENT_TYPE;
 
-/// Whether the content type of a request is `application/json`, with or without a character set.
+/// Returns whether the request's content type is `application/json`, ignoring any charset.
 pub(crate) fn is_json(headers: &HeaderMap) -> bool {
     let content_type = headers.get(CONTENT_TYPE);
     let text = content_type.and_then(|value| value.to_str().ok());

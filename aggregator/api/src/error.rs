@@ -1,4 +1,4 @@
-//! Errors of the REST API: a code for programs, a message and a hint for people.
+//! REST API errors. Each has a machine-readable code and a human-readable message and hint.
 
 use std::time::Duration;
 
@@ -12,29 +12,29 @@ use tiercel_raft::ProposeError;
 use tiercel_rest::{ErrorCode, ErrorDetails, ErrorResponse};
 use tiercel_state::UserActionError;
 
-/// Reason why a request failed.
+/// An error returned by a request handler.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ApiError {
     #[error("{message}")]
     InvalidParameter {
-        /// Parameter and reason.
+        /// The parameter's name and why it is invalid.
         message: String,
-        /// Expected value.
+        /// Describes the expected value.
         hint: String,
     },
     /// The request has no valid credentials.
     #[error("{message}")]
     Unauthorized { message: &'static str },
-    /// A password or a one-time link is wrong.
+    /// The password or one-time link is invalid.
     #[error("{message}")]
     LoginFailed { message: &'static str },
-    /// The password is right, but only permits setting a new one.
+    /// The password is correct but must be changed before the user can log in.
     #[error("the initial password must be changed")]
     PasswordChangeRequired,
-    /// Too many logins have failed, or too many wait.
-    #[error("too many logins; retry in {} s", retry_after.as_secs().max(1))]
+    /// There are too many failed or pending logins.
+    #[error("too many login attempts; retry in {}s", retry_after.as_secs().max(1))]
     TooManyLogins {
-        /// The time until the next login is permitted.
+        /// How long to wait before the next attempt.
         retry_after: Duration,
     },
     /// The object does not exist.
@@ -46,42 +46,42 @@ pub enum ApiError {
         hint: &'static str,
     },
     /// The path exists, but not for this method.
-    #[error("method {method} is not supported by this path")]
+    #[error("method {method} is not allowed for this path")]
     MethodNotAllowed { method: String },
-    /// The permission is missing.
+    /// The caller doesn't have the required permission.
     #[error("{message}")]
     Forbidden {
         /// Names the missing permission.
         message: String,
-        /// Says how to get the permission.
+        /// Explains how to get the permission.
         hint: String,
     },
-    /// The state of the cluster does not permit the change.
+    /// The change conflicts with the cluster's current state.
     #[error("{message}")]
     Rejected {
         message: String,
-        /// Next step.
+        /// Suggests what to do next.
         hint: String,
     },
-    /// An incident has findings that the user who wants to resolve it has not seen.
+    /// The user tried to resolve an incident with findings that they haven't seen.
     #[error("{message}")]
     UnseenFindings { message: String },
-    /// The cluster cannot commit now.
+    /// The cluster is currently unable to commit changes.
     #[error("{message}")]
     Unavailable { message: String },
-    /// The database with the alerts did not respond as expected.
+    /// The alert database is unreachable or returned an unexpected response.
     #[error("{message}")]
     DatabaseUnavailable {
         message: String,
-        /// Next step.
+        /// Suggests what to do next.
         hint: &'static str,
     },
-    #[error("the leader did not respond in time, the change may have been applied")]
+    #[error("timed out waiting for the leader; the change may still have been applied")]
     UnknownOutcome,
-    /// An internal error, described in the log.
+    /// An internal error. The details are logged.
     #[error("{message}")]
     Internal {
-        /// Failed operation.
+        /// Describes the operation that failed.
         message: &'static str,
     },
 }
@@ -117,7 +117,7 @@ impl ApiError {
         }
     }
 
-    /// Returns what the user can do about the error.
+    /// Returns a suggestion for fixing the error.
     pub(crate) fn hint(&self) -> &str {
         match self {
             Self::InvalidParameter { hint, .. } => hint,
@@ -133,19 +133,20 @@ impl ApiError {
                 "log in to the web UI, or add `new_password` to POST /api/v1/session"
             }
             Self::TooManyLogins { .. } => {
-                "the limit is for this address and user; other addresses can log in"
+                "the limit applies only to this user and address; logins from other addresses are \
+                 unaffected"
             }
             Self::NotFound { hint, .. } | Self::DatabaseUnavailable { hint, .. } => hint,
             Self::MethodNotAllowed { .. } => "see GET /api/v1/openapi.json",
             Self::Forbidden { hint, .. } | Self::Rejected { hint, .. } => hint,
             Self::UnseenFindings { .. } => {
-                "nothing has changed; look at the new findings, then decide again"
+                "no changes were made; review the new findings and try again"
             }
             Self::Unavailable { .. } => {
-                "check that a quorum is running: `tiercelctl cluster status`"
+                "run `tiercelctl cluster status` to check that the cluster has a quorum"
             }
             Self::UnknownOutcome => "check `tiercelctl cluster status` before you retry",
-            Self::Internal { .. } => "see the log of this node",
+            Self::Internal { .. } => "check this member's log for details",
         }
     }
 }
@@ -174,21 +175,21 @@ impl From<UserActionError> for ApiError {
     fn from(error: UserActionError) -> Self {
         let message = error.to_string();
         match error {
-            UserActionError::Unknown => Self::NotFound {
+            UserActionError::NotFound => Self::NotFound {
                 message,
-                hint: "the `list` commands of `tiercelctl` show names and IDs",
+                hint: "run the corresponding `tiercelctl ... list` command to find names and IDs",
             },
-            UserActionError::Over => Self::NotFound {
+            UserActionError::Expired => Self::NotFound {
                 message,
-                hint: "nothing has changed",
+                hint: "no changes were made",
             },
             UserActionError::Exists => Self::Rejected {
                 message,
-                hint: "use another name".to_owned(),
+                hint: "choose a different name".to_owned(),
             },
             UserActionError::UsesOidc => Self::Rejected {
                 message,
-                hint: "change it at the provider".to_owned(),
+                hint: "make this change in the identity provider".to_owned(),
             },
             UserActionError::ExceedsRole => Self::Forbidden {
                 message,
@@ -196,14 +197,14 @@ impl From<UserActionError> for ApiError {
             },
             UserActionError::Outdated | UserActionError::ConfigChanged => Self::Rejected {
                 message,
-                hint: "repeat the request".to_owned(),
+                hint: "retry the request".to_owned(),
             },
             UserActionError::UnseenFindings => Self::UnseenFindings { message },
             UserActionError::EndsTooEarly
-            | UserActionError::Unchangeable
+            | UserActionError::Immutable
             | UserActionError::TooMany => Self::InvalidParameter {
                 message,
-                hint: "nothing has changed".to_owned(),
+                hint: "no changes were made".to_owned(),
             },
         }
     }

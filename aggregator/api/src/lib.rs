@@ -1,32 +1,43 @@
-//! The REST API and the web UI of an aggregator, served over TLS or behind a proxy that ends TLS.
+//! The aggregator's REST API and web UI, served over TLS or behind a TLS-terminating proxy.
 //!
-//! The aggregator fills an [`Api`] with what the handlers need, and passes it to [`serve`] or
-//! [`serve_proxies`]. Handlers reach the cluster only through the traits [`ClusterView`] and
-//! [`Operations`], so tests can run them without Raft. They read alerts from the history, and
-//! everything else from the replicated state. A failure is an [`ApiError`] with a hint for the
-//! user.
+//! The aggregator collects the handlers' dependencies in an [`Api`] and passes it to [`serve`] or
+//! [`serve_behind_proxy`]. Handlers access the cluster only through the [`ClusterView`] and
+//! [`Operations`] traits, so tests can run them without Raft. They read alerts from the history and
+//! everything else from the replicated state. On failure, they return an [`ApiError`] with a hint
+//! for the user.
 //!
-//! Requests need a login, a client certificate or a bearer token. The static files of the web UI
-//! are public.
+//! Requests must be authenticated with a login, a client certificate or a bearer token. The web
+//! UI's static files are public.
 //!
-//! Start reading at `routes.rs`, which lists each endpoint with its permission and its handler.
+//! Start with `routes.rs`, which lists every endpoint along with its permission and handler.
 //!
-//! - `v1` has the handlers of our own API, and `compat` has those that imitate other products.
-//! - `resources` has the code that several handlers share, such as searches and incidents.
-//! - `auth` finds out who sends a request, and what that sender may do.
-//! - `server` has the HTTP plumbing: extractors, query parameters, static files and OpenAPI.
-//! - `node` defines what the API needs from the rest of the aggregator.
+//! # Modules
+//!
+//! - `v1` implements the native API, and `compat` emulates third-party APIs. Handler modules never
+//!   depend on each other.
+//! - `v1/incidents` builds reports from the history, which stores each alert with its incident ID.
+//!   `commands.rs` joins the alerts with journal activity, and `silenced.rs` adds silenced alerts
+//!   to the timeline. `responses.rs` forwards response actions if the user can see the target; the
+//!   node decides whether to allow them.
+//! - `v1/bundles` validates rule bundles before the cluster distributes them.
+//! - `resources` contains code shared between handlers, such as searches and incidents.
+//!   `resources/origin_silences` turns expected activity into an ordinary silence. It derives the
+//!   matchers from the incidents' origin, describes them in a sentence and exports them as a rule
+//!   file.
+//! - `auth` authenticates each request and checks the route's permission.
+//! - `server` contains the HTTP plumbing: extractors, query parameters, static files and OpenAPI.
+//! - `member` defines the API's interface to the rest of the aggregator.
 
 mod auth;
 mod compat;
 mod content_type;
 mod error;
-mod node;
+mod member;
 mod resources;
 mod routes;
 mod server;
 #[cfg(any(test, feature = "testing"))]
-#[expect(clippy::unwrap_used, reason = "only tests use it")]
+#[expect(clippy::unwrap_used, reason = "test-only code")]
 pub mod testing;
 #[cfg(test)]
 mod tests;
@@ -48,53 +59,53 @@ use server::assets::add_security_headers;
 
 pub use auth::{Authenticator, FirstUser, Token, TokenError, add_first_user, preload_agent_token};
 pub use error::ApiError;
-pub use node::agent_ca::{AgentCa, AgentCaError, IssueError, IssueTimes};
-pub use node::agents::QueryAgents;
-pub use node::cluster::{ClusterView, ReplicatedCounters, StoreAlerts};
-pub use node::cluster_keys::ClusterKeys;
-pub use node::inputs::{InputStats, Rejection, RejectionReason};
-pub use node::kubernetes::Kubernetes;
-pub use node::operations::Operations;
+pub use member::agent_ca::{AgentCa, AgentCaError, IssueError, IssueTimes};
+pub use member::agents::QueryAgents;
+pub use member::cluster::{ClusterView, ReplicatedCounters, StoreAlerts};
+pub use member::cluster_keys::ClusterKeys;
+pub use member::inputs::{InputStats, Rejection, RejectionReason};
+pub use member::kubernetes::Kubernetes;
+pub use member::operations::Operations;
 pub use resources::rule_sets::advice_by_rule;
 pub use server::readiness;
 pub use server::stream_permits::StreamPermits;
 
-/// Dependencies of the API.
+/// Shared state for the API handlers.
 #[derive(Clone)]
 pub struct Api {
-    pub node_name: Arc<str>,
+    pub member_name: Arc<str>,
     pub view: Arc<dyn ClusterView>,
-    /// Operations on the cluster.
+    /// Runs cluster management operations.
     pub operations: Arc<dyn Operations>,
-    /// Requests to agents.
+    /// Sends requests to agents.
     pub agents: Arc<dyn QueryAgents>,
     pub history: Arc<History>,
-    /// Where alerts are searched: the history of this node, or a database.
+    /// The alert search backend: either this member's history or a database.
     pub backend: Arc<dyn Backend>,
-    /// The configuration that this node uses now.
+    /// This member's active configuration.
     pub config: CurrentConfig,
-    /// Stores alerts of clients.
+    /// Stores alerts submitted by clients.
     pub spool: Arc<dyn StoreAlerts>,
-    /// Requests to the HTTP input.
+    /// Request statistics for the HTTP input.
     pub inputs: Arc<InputStats>,
-    /// Ways to authenticate.
+    /// Authenticates requests.
     pub auth: Arc<Authenticator>,
-    /// Issues certificates to agents that join, if configured.
+    /// Issues certificates to enrolling agents, if configured.
     pub agent_ca: Option<Arc<AgentCa>>,
-    /// The keys for new members, if this member has them.
+    /// The keys to hand out to new members, if this member has them.
     pub cluster_keys: Option<Arc<ClusterKeys>>,
-    /// Stores the secrets of receivers.
+    /// Stores receiver secrets.
     pub secrets: SecretFiles,
     /// Permits for event streams and exports.
     pub streams: StreamPermits,
-    /// `notes` of the configuration.
+    /// The `notes` setting from the configuration.
     pub notes: Arc<[String]>,
 }
 
 impl Api {
-    /// Adds the alerts with these IDs to `found`, if they exist and match the filter. The history
-    /// of this node is searched first, because it works without the database and has new alerts
-    /// earlier. This function blocks.
+    /// Looks up alerts by ID and appends the ones that match `filter` to `found`. Checks the local
+    /// history first, because it gets new alerts sooner and doesn't depend on the database. This
+    /// function blocks.
     fn find_alerts(
         &self,
         ids: &[AlertId],
@@ -127,26 +138,26 @@ impl std::fmt::Debug for Api {
     }
 }
 
-/// Searches run on the blocking pool, so two threads are enough for the requests.
+/// Searches run on the blocking pool, so two threads are enough to handle requests.
 const THREADS: usize = 2;
 
 const LIMITS: Limits = Limits {
     protocol: Protocol::Http {
-        cancels_requests: true,
+        cancel_on_disconnect: true,
     },
-    // A browser needs one connection, or up to six behind a proxy with HTTP/1.1.
+    // A browser uses one connection, or up to six through an HTTP/1.1 proxy.
     anonymous_connections_max: 512,
     connections_per_certificate_max: 128,
     streams_max: 100,
-    // The longest URL is a search whose condition has 8 KiB, which is up to 24 KiB with
-    // percent-encoding.
+    // The longest URL is a search with an 8 KiB condition, which percent-encoding can expand to 24
+    // KiB.
     headers_bytes_max: 32 << 10,
     body_timeout: Duration::from_secs(30),
-    // This is room for 16 of the largest pages of alerts.
+    // Enough for 16 maximum-size pages of alerts.
     buffered_bytes_max: 32 << 20,
 };
 
-/// Serves the API with TLS on a bound socket, until the returned server is stopped.
+/// Serves the API over TLS until the returned server is stopped.
 pub fn serve(
     listener: TcpListener,
     credentials: &Credentials,
@@ -160,9 +171,9 @@ pub fn serve(
         .start(listener.into(), THREADS)
 }
 
-/// Serves the API without TLS, for a proxy that ends TLS. Cookies are still marked as secure, so
-/// browsers must use HTTPS.
-pub fn serve_proxies(
+/// Serves the API over plain HTTP, for use behind a TLS-terminating proxy. Cookies are still marked
+/// `Secure`, so browsers must use HTTPS.
+pub fn serve_behind_proxy(
     listener: TcpListener,
     rejections: Rejections,
     api: Api,

@@ -1,4 +1,4 @@
-//! All routes of the REST API, each with its summary and the permission that it requires.
+//! The REST API's route table, with each route's summary and required permission.
 
 use std::sync::Arc;
 
@@ -25,11 +25,11 @@ use crate::v1::{
 };
 use crate::{Api, ApiError, auth};
 
-/// Prefix of [`v1`].
+/// Path prefix for [`v1`].
 pub(crate) const V1: &str = "/api/v1";
-/// Prefix of [`events`].
+/// Path prefix for [`events`].
 pub(crate) const EVENTS: &str = "/api/v1/events";
-/// Prefix of [`v2`].
+/// Path prefix for [`v2`].
 pub(crate) const V2: &str = "/api/v2";
 
 const GET: Method = Method::GET;
@@ -37,7 +37,7 @@ const POST: Method = Method::POST;
 const PATCH: Method = Method::PATCH;
 const DELETE: Method = Method::DELETE;
 
-/// The endpoints of our own API, grouped by their tags in the OpenAPI document.
+/// The native API endpoints, grouped by OpenAPI tag.
 pub(crate) fn v1() -> Vec<Endpoint> {
     let tags = [
         ("alerts", alerts()),
@@ -62,14 +62,12 @@ pub(crate) fn v1() -> Vec<Endpoint> {
     all
 }
 
-/// The endpoints for alerts. Users with a scope, who may see only some alerts, can use those marked
-/// with `obeying_scope`.
 fn alerts() -> Vec<Endpoint> {
     vec![
         route(GET, "/alerts", "List alerts", Read, alerts::list)
             .paged()
-            .obeying_scope(),
-        route(GET, "/alerts/export", "Export alerts", Read, export::export).obeying_scope(),
+            .scope_aware(),
+        route(GET, "/alerts/export", "Export alerts", Read, export::export).scope_aware(),
         route(
             GET,
             "/alerts/{id}/process-tree",
@@ -77,17 +75,17 @@ fn alerts() -> Vec<Endpoint> {
             Read,
             processes::tree,
         )
-        .obeying_scope(),
+        .scope_aware(),
         route(
             GET,
             "/alerts/{id}/notifications",
             "List alert notifications",
             Read,
-            notifications::about,
+            notifications::for_alert,
         )
-        .obeying_scope(),
-        route(GET, "/alerts/{id}", "Get alert", Read, alerts::show).obeying_scope(),
-        route(GET, "/stream", "Stream events", Read, stream::stream).obeying_scope(),
+        .scope_aware(),
+        route(GET, "/alerts/{id}", "Get alert", Read, alerts::show).scope_aware(),
+        route(GET, "/stream", "Stream events", Read, stream::stream).scope_aware(),
         route(
             GET,
             "/facets",
@@ -95,7 +93,7 @@ fn alerts() -> Vec<Endpoint> {
             Read,
             search::facets,
         )
-        .obeying_scope(),
+        .scope_aware(),
         route(
             GET,
             "/histogram",
@@ -103,8 +101,8 @@ fn alerts() -> Vec<Endpoint> {
             Read,
             search::histogram,
         )
-        .obeying_scope(),
-        route(GET, "/fields", "List fields", Read, conditions::fields).obeying_scope(),
+        .scope_aware(),
+        route(GET, "/fields", "List fields", Read, conditions::fields).scope_aware(),
         route(
             POST,
             "/conditions/check",
@@ -112,7 +110,7 @@ fn alerts() -> Vec<Endpoint> {
             Read,
             conditions::check,
         )
-        .obeying_scope(),
+        .scope_aware(),
     ]
 }
 
@@ -120,7 +118,7 @@ fn findings() -> Vec<Endpoint> {
     vec![
         route(GET, "/findings", "List findings", Read, findings::list)
             .paged()
-            .obeying_scope(),
+            .scope_aware(),
         route(
             GET,
             "/silences/preview",
@@ -128,12 +126,11 @@ fn findings() -> Vec<Endpoint> {
             Read,
             silences::preview,
         )
-        .obeying_scope(),
+        .scope_aware(),
     ]
 }
 
-/// The endpoints for incidents and the queue. All are open to users with a scope, who may see only
-/// some alerts.
+/// Incident and queue endpoints. All of them are available to scoped users.
 fn incidents() -> Vec<Endpoint> {
     let all = [
         route(GET, "/queue", "Get queue", Read, queue::show),
@@ -185,7 +182,7 @@ fn incidents() -> Vec<Endpoint> {
             "/incidents/decisions",
             "Triage incidents",
             Acknowledge,
-            incidents::decide,
+            incidents::triage,
         ),
         route(
             POST,
@@ -202,11 +199,10 @@ fn incidents() -> Vec<Endpoint> {
             incidents::show,
         ),
     ];
-    all.map(Endpoint::obeying_scope).into()
+    all.map(Endpoint::scope_aware).into()
 }
 
-/// The endpoints for notifications, receivers and routing. Users with a scope, who may see only
-/// some alerts, can use those marked with `obeying_scope`.
+/// Notification, receiver and routing endpoints.
 fn notifications() -> Vec<Endpoint> {
     vec![
         route(
@@ -243,7 +239,7 @@ fn notifications() -> Vec<Endpoint> {
             "/receivers/{name}/incidents",
             "Report PagerDuty incident",
             Public,
-            pagerduty::report,
+            pagerduty::handle_webhook,
         ),
         route(
             POST,
@@ -258,15 +254,22 @@ fn notifications() -> Vec<Endpoint> {
             "/routes/test",
             "Test routes with stored alert",
             Read,
-            explain::past,
+            explain::test_stored_alert,
         )
-        .obeying_scope(),
-        route(POST, "/routes/test", "Test routes", Read, explain::posted).obeying_scope(),
+        .scope_aware(),
+        route(
+            POST,
+            "/routes/test",
+            "Test routes",
+            Read,
+            explain::test_posted_alert,
+        )
+        .scope_aware(),
     ]
 }
 
-/// The endpoints for agents and their tokens. Joining is public, because its handler checks the
-/// agent token.
+/// Agent and agent token endpoints. The join endpoint is public because its handler checks the
+/// agent token itself.
 fn agents() -> Vec<Endpoint> {
     vec![
         route(
@@ -324,8 +327,6 @@ fn agents() -> Vec<Endpoint> {
     ]
 }
 
-/// The endpoints for rules and rule bundles. Each has a method, a path, a summary, the
-/// required permission and a handler.
 fn rules() -> Vec<Endpoint> {
     vec![
         route(GET, "/rules", "List rules", Read, rules::list),
@@ -362,11 +363,10 @@ fn rules() -> Vec<Endpoint> {
     ]
 }
 
-/// The endpoints for the status, configuration and members of the cluster. Users with a scope, who
-/// may see only some alerts, can use those marked with `obeying_scope`.
+/// Cluster status, configuration and membership endpoints.
 fn cluster() -> Vec<Endpoint> {
     vec![
-        route(GET, "/status", "Get status", Read, status::status).obeying_scope(),
+        route(GET, "/status", "Get status", Read, status::status).scope_aware(),
         route(GET, "/counters", "Get counters", Read, status::counters),
         route(GET, "/audit", "Get audit log", Read, audit::list),
         route(
@@ -495,15 +495,13 @@ fn cluster() -> Vec<Endpoint> {
             ManageMembers,
             cluster::replace,
         ),
-        route(GET, "/openapi.json", "Get OpenAPI document", Read, openapi).obeying_scope(),
+        route(GET, "/openapi.json", "Get OpenAPI document", Read, openapi).scope_aware(),
     ]
 }
 
-/// The endpoints for logging in and out. Users with a scope, who may see only some alerts, can use
-/// those marked with `obeying_scope`.
 fn session() -> Vec<Endpoint> {
     vec![
-        route(GET, "/session", "Get session", Read, session::show).obeying_scope(),
+        route(GET, "/session", "Get session", Read, session::show).scope_aware(),
         route(POST, "/session", "Log in", Public, session::log_in),
         route(
             DELETE,
@@ -512,7 +510,7 @@ fn session() -> Vec<Endpoint> {
             ManageOwnAccount,
             session::log_out,
         )
-        .obeying_scope(),
+        .scope_aware(),
         route(
             POST,
             "/session/link",
@@ -527,7 +525,7 @@ fn session() -> Vec<Endpoint> {
             ManageOwnAccount,
             session::change_password,
         )
-        .obeying_scope(),
+        .scope_aware(),
         route(GET, "/login", "Get login options", Public, sso::options),
         route(
             GET,
@@ -546,8 +544,6 @@ fn session() -> Vec<Endpoint> {
     ]
 }
 
-/// The endpoints for users and their tokens. Users with a scope, who may see only some alerts,
-/// can use those marked with `obeying_scope`.
 fn users() -> Vec<Endpoint> {
     vec![
         route(GET, "/users", "List users", ManageUsers, users::list),
@@ -580,7 +576,7 @@ fn users() -> Vec<Endpoint> {
             ManageOwnAccount,
             users::tokens,
         )
-        .obeying_scope(),
+        .scope_aware(),
         route(
             POST,
             "/tokens",
@@ -588,7 +584,7 @@ fn users() -> Vec<Endpoint> {
             ManageOwnAccount,
             users::add_token,
         )
-        .obeying_scope(),
+        .scope_aware(),
         route(
             DELETE,
             "/tokens/{user}/{name}",
@@ -596,27 +592,27 @@ fn users() -> Vec<Endpoint> {
             ManageOwnAccount,
             users::remove_token,
         )
-        .obeying_scope(),
+        .scope_aware(),
     ]
 }
 
-/// The API of falcosidekick-ui.
+/// The falcosidekick-ui-compatible API.
 pub(crate) fn events() -> Vec<Endpoint> {
     vec![
-        Endpoint::compatible(POST, "/add", AddAlerts, events::add),
-        Endpoint::compatible(GET, "/count", Read, events::count).obeying_scope(),
-        Endpoint::compatible(GET, "/count/{field}", Read, events::count_by).obeying_scope(),
-        Endpoint::compatible(GET, "/search", Read, events::search).obeying_scope(),
+        Endpoint::compat(POST, "/add", AddAlerts, events::add),
+        Endpoint::compat(GET, "/count", Read, events::count).scope_aware(),
+        Endpoint::compat(GET, "/count/{field}", Read, events::count_by).scope_aware(),
+        Endpoint::compat(GET, "/search", Read, events::search).scope_aware(),
     ]
 }
 
-/// The part of Alertmanager's API that its tools need.
+/// The subset of the Alertmanager API that its tools need.
 pub(crate) fn v2() -> Vec<Endpoint> {
     vec![
-        Endpoint::compatible(GET, "/silences", Read, silences::list),
-        Endpoint::compatible(POST, "/silences", Silence, silences::set),
-        Endpoint::compatible(GET, "/silence/{id}", Read, silences::show),
-        Endpoint::compatible(DELETE, "/silence/{id}", Silence, silences::end),
+        Endpoint::compat(GET, "/silences", Read, silences::list),
+        Endpoint::compat(POST, "/silences", Silence, silences::set),
+        Endpoint::compat(GET, "/silence/{id}", Read, silences::show),
+        Endpoint::compat(DELETE, "/silence/{id}", Silence, silences::expire),
     ]
 }
 
@@ -633,7 +629,7 @@ pub(crate) fn router(api: &Arc<Api>) -> Router {
             let guard = auth::Guard {
                 api: api.clone(),
                 permission: endpoint.permission,
-                obeys_scope: endpoint.obeys_scope,
+                enforces_scope: endpoint.enforces_scope,
             };
             let authorize = map_request_with_state(guard, auth::authorize);
             let path = format!("{prefix}{}", endpoint.path);
@@ -641,12 +637,11 @@ pub(crate) fn router(api: &Arc<Api>) -> Router {
         }
     }
 
-    // A layer applies only to the routes that were added before it. So a quarantined node still
-    // serves the probes and the web UI.
-    let require_no_quarantine =
-        map_request_with_state(api.clone(), readiness::require_no_quarantine);
+    // A layer applies only to routes added before it, so a quarantined member still serves the
+    // probes and the web UI.
+    let quarantine_layer = map_request_with_state(api.clone(), readiness::reject_if_quarantined);
     router
-        .route_layer(require_no_quarantine)
+        .route_layer(quarantine_layer)
         .route("/healthz", get(status::healthz))
         .route("/readyz", get(status::readyz))
         .method_not_allowed_fallback(no_route)

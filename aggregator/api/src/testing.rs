@@ -1,4 +1,4 @@
-//! Shared test data: a fake cluster, alerts and a history.
+//! Shared test fixtures: a fake cluster, alerts and a history.
 
 use std::sync::{Arc, Mutex};
 
@@ -21,20 +21,20 @@ use tiercel_state::{
 
 use crate::{ClusterView, Operations, ReplicatedCounters, StoreAlerts};
 
-/// Time of the fake cluster: half a minute after the first alerts of the history.
+/// The fake cluster's fixed time, about 30 seconds after the first alerts in the history.
 pub const NOW: UnixMillis = UnixMillis(1_795_430_034_000);
 
-/// A cluster that returns what the test sets.
+/// A cluster with canned responses that tests can change.
 #[derive(Debug)]
 pub struct FakeCluster {
     pub status: Mutex<ClusterStatus>,
-    pub sums: Mutex<ReplicatedCounters>,
+    pub counters: Mutex<ReplicatedCounters>,
     pub health: Mutex<Health>,
-    /// Accepted alerts.
-    pub taken: Mutex<Vec<Alert>>,
+    /// The alerts submitted to the cluster.
+    pub stored_alerts: Mutex<Vec<Alert>>,
     /// Error to return for submitted alerts and other operations.
     pub error: Mutex<Option<ProposeError>>,
-    /// State that user actions change.
+    /// The state that user actions are applied to.
     pub state: Mutex<State>,
 }
 
@@ -42,15 +42,15 @@ impl FakeCluster {
     pub fn new() -> Arc<Self> {
         Arc::new(Self {
             status: Mutex::new(status()),
-            sums: Mutex::new(replicated_counters()),
+            counters: Mutex::new(replicated_counters()),
             health: Mutex::new(health()),
-            taken: Mutex::default(),
+            stored_alerts: Mutex::default(),
             error: Mutex::default(),
             state: Mutex::default(),
         })
     }
 
-    /// Adds the alerts of [`records`] to the state, as one batch from the spool of agent `web-1`.
+    /// Adds the alerts from [`records`] to the state as a single batch from agent `web-1`.
     pub fn admit(&self, count: u64) {
         let AlertId {
             spool,
@@ -71,8 +71,7 @@ impl FakeCluster {
             .map(|record| Item::Alert(record.alert))
             .collect();
 
-        // The values of the policy are arbitrary. The alerts arrive at the time of the first
-        // record.
+        // The policy values are arbitrary. The batch arrives at the first record's timestamp.
         let policy = Policy {
             dedup_window_ms: 300_000,
             rule_rate_per_minute: 9,
@@ -89,7 +88,7 @@ impl FakeCluster {
 }
 
 impl FakeCluster {
-    /// Adds a component that has failed.
+    /// Adds a failed component.
     pub fn fail(&self, name: &str, reason: &str) {
         let component = tiercel_health::Component {
             name: name.to_owned(),
@@ -107,7 +106,7 @@ impl ClusterView for FakeCluster {
     }
 
     fn replicated_counters(&self) -> ReplicatedCounters {
-        self.sums.lock().unwrap().clone()
+        self.counters.lock().unwrap().clone()
     }
 
     fn health(&self) -> Health {
@@ -157,7 +156,7 @@ impl ClusterView for FakeCluster {
 }
 
 impl Operations for FakeCluster {
-    /// Returns the operation and its author as text.
+    /// Echoes the operation and its author in the message.
     fn operate(
         &self,
         author: Author,
@@ -166,7 +165,7 @@ impl Operations for FakeCluster {
         let error = self.error.lock().unwrap().clone();
         let outcome = Outcome {
             message: format!("{author}: {operation:?}"),
-            node: None,
+            member_id: None,
             token: None,
         };
         Box::pin(async move { error.map_or(Ok(outcome), |error| Err(error.into())) })
@@ -181,12 +180,12 @@ impl Operations for FakeCluster {
     }
 
     fn check_health(&self) -> BoxFuture<'_, HealthReport> {
-        let (nodes, voters, warnings) = Default::default();
+        let (members, voters, warnings) = Default::default();
         Box::pin(std::future::ready(HealthReport {
-            by: 1,
-            nodes,
+            reported_by: 1,
+            members,
             voters,
-            majority: 1,
+            quorum: 1,
             warnings,
         }))
     }
@@ -203,9 +202,9 @@ impl Operations for FakeCluster {
     }
 }
 
-/// No agent is connected. The tests of the aggregator ask agents over real connections.
+/// No agents are connected. The aggregator's own tests query agents over real connections.
 impl crate::QueryAgents for FakeCluster {
-    fn ask(
+    fn query(
         &self,
         _: Vec<String>,
         _: tiercel_proto::v1::agent_request::Kind,
@@ -221,7 +220,7 @@ impl StoreAlerts for FakeCluster {
         Box::pin(async move {
             let error = self.error.lock().unwrap().clone();
             error.map_or(Ok(()), Err)?;
-            self.taken
+            self.stored_alerts
                 .lock()
                 .unwrap()
                 .extend(alerts.iter().map(|alert| alert.decode().unwrap()));
@@ -231,14 +230,17 @@ impl StoreAlerts for FakeCluster {
 }
 
 fn status() -> ClusterStatus {
-    let member = |node: u64| MemberStatus {
-        node,
-        member: Member::at(format!("10.0.0.{node}:5051"), format!("10.0.0.{node}:5050")),
-        is_voter: node < 3,
-        match_index: (node == 2).then_some(40),
+    let member = |member_id: u64| MemberStatus {
+        member_id,
+        member: Member::at(
+            format!("10.0.0.{member_id}:5051"),
+            format!("10.0.0.{member_id}:5050"),
+        ),
+        is_voter: member_id < 3,
+        match_index: (member_id == 2).then_some(40),
     };
     ClusterStatus {
-        node: 1,
+        member_id: 1,
         cluster_id: Some(uuid::Uuid::from_u128(7)),
         role: Role::Leader,
         term: 3,
@@ -253,7 +255,7 @@ fn status() -> ClusterStatus {
     }
 }
 
-/// Returns the health of a node that is ready. The numbers are arbitrary.
+/// Returns the health of a ready member. The numbers are arbitrary.
 pub fn health() -> Health {
     let now = UnixMillis(1_795_430_034_000);
     Health {
@@ -264,7 +266,7 @@ pub fn health() -> Health {
         log_bytes: 7,
         quarantine: None,
         backups: Some(BackupRecord {
-            every_ms: 3_600_000,
+            interval_ms: 3_600_000,
             succeeded_at: Some(now),
             failure: None,
         }),
@@ -276,9 +278,8 @@ pub fn health() -> Health {
     }
 }
 
-/// Returns example counters whose sums add up: the outcomes of the 10 accepted alerts are
-/// 4 + 3 + 2 + 1. Of the 4 notifications, 3 are delivered, and 1 is pending for the receiver
-/// `audit`. The times are arbitrary.
+/// Returns self-consistent sample counters. The outcomes add up to the 10 accepted alerts, and the
+/// 4 notifications consist of 3 delivered and 1 pending. The timestamps are arbitrary.
 fn replicated_counters() -> ReplicatedCounters {
     let counters = Counters {
         accepted: 10,
@@ -325,7 +326,7 @@ pub fn falco_json(number: u64, hostname: &str) -> String {
     )
 }
 
-/// An agent with this certificate.
+/// Returns a sender for the named agent.
 pub fn agent(name: &str) -> Sender {
     Sender {
         kind: SenderKind::Agent,
@@ -333,9 +334,9 @@ pub fn agent(name: &str) -> Sender {
     }
 }
 
-/// Returns the records of alerts 1 to `count`. All come from the agent `web-1`, belong to the
-/// finding with the fingerprint `feed` in the incident of alert 1, and were sent to the receiver
-/// `audit`. Alert `n` arrived `n` milliseconds after 2026-11-23T10:33:20Z.
+/// Returns records for alerts 1 to `count`. They all come from agent `web-1`, have the fingerprint
+/// `feed`, belong to alert 1's incident, and were sent to the `audit` receiver. Alert `n` arrived
+/// `n` milliseconds after 2026-11-23T10:33:20Z.
 pub fn records(count: u64) -> Vec<Record> {
     let record = |number| {
         let alert = Alert::from_falco_json(&falco_json(number, "web-1")).unwrap();
@@ -358,7 +359,7 @@ pub fn records(count: u64) -> Vec<Record> {
                 time_nanos: alert.time.0,
                 fingerprint: Fingerprint(0xfeed),
                 spread_key: SpreadKey(0xfeed),
-                targets: Arc::from([Target::alone("audit")]),
+                targets: Arc::from([Target::ungrouped("audit")]),
                 muted_by: None,
                 response: None,
                 inhibitions: Arc::from([]),
@@ -384,7 +385,7 @@ pub fn alert_id(number: u64) -> AlertId {
     }
 }
 
-/// A history in a temporary directory that contains alerts 1 to `count`.
+/// Creates a history with alerts 1 to `count` in a temporary directory.
 pub fn history(count: u64) -> (tempfile::TempDir, Arc<History>) {
     let directory = tempfile::tempdir().unwrap();
     let forever = Retention {
@@ -397,7 +398,7 @@ pub fn history(count: u64) -> (tempfile::TempDir, Arc<History>) {
     (directory, history)
 }
 
-/// Receivers, as written in the configuration.
+/// Builds receivers from a YAML configuration snippet.
 pub fn receivers(text: &str) -> Receivers {
     let mut document = Document::parse("receivers.yaml", text, "RECEIVERS__", []);
     let entries: Vec<Section> = document.read(&document.root()).unwrap();
@@ -416,7 +417,7 @@ pub fn sample(metrics: &str, series: &str) -> u64 {
         .lines()
         .find_map(|line| line.strip_prefix(series)?.strip_prefix(' ')?.parse().ok());
     let Some(value) = value else {
-        panic!("{series} is not in\n{metrics}");
+        panic!("{series} not found in:\n{metrics}");
     };
     value
 }

@@ -1,4 +1,4 @@
-//! Delays further login attempts after several wrong passwords.
+//! Exponential backoff for failed logins.
 
 use std::collections::HashMap;
 use std::net::{IpAddr, Ipv6Addr};
@@ -6,17 +6,16 @@ use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 
-/// This many wrong passwords in a row cause the first delay. Each further failure doubles the
-/// delay.
-const UNDELAYED_ATTEMPTS: u32 = 5;
+/// Number of consecutive failures before backoff starts. Each additional failure doubles the delay.
+const ATTEMPTS_BEFORE_BACKOFF: u32 = 5;
 const DELAY_MAX: Duration = Duration::from_secs(900);
 
-/// Limit for the entries. A full table evicts the entry with the fewest failures, so that attempts
-/// for invented users cannot remove the delay for a real user.
+/// Table capacity. A full table evicts the entry with the fewest failures, so an attacker can't
+/// reset a real user's backoff by trying made-up usernames.
 const ENTRIES_MAX: usize = 10_000;
 
-/// The recent failures for each pair of address and user. The address is part of the key, so that
-/// an attacker cannot lock a user out at other addresses.
+/// Recent failures by address and username. Including the address in the key prevents an attacker
+/// from locking a user out everywhere.
 #[derive(Debug, Default)]
 pub(crate) struct FailedLogins(Mutex<HashMap<(IpAddr, String), Failures>>);
 
@@ -27,22 +26,21 @@ struct Failures {
 }
 
 impl Failures {
-    /// Whether these failures still count. Older failures are ignored.
     fn is_recent(self, now: Instant) -> bool {
         now.duration_since(self.last_at) < 2 * DELAY_MAX
     }
 
     fn delay(self) -> Duration {
-        match self.count.checked_sub(UNDELAYED_ATTEMPTS) {
+        match self.count.checked_sub(ATTEMPTS_BEFORE_BACKOFF) {
             None => Duration::ZERO,
-            Some(further) => Duration::from_secs(1 << further.min(16)).min(DELAY_MAX),
+            Some(excess) => Duration::from_secs(1 << excess.min(16)).min(DELAY_MAX),
         }
     }
 }
 
 impl FailedLogins {
-    /// Counts an attempt as failed, until [`Self::succeeded`] is called. If the attempt comes too
-    /// early, it is not counted, and the error is the remaining delay.
+    /// Records an attempt, which counts as a failure until [`Self::reset`] is called. During
+    /// backoff, records nothing and returns the remaining delay as the error.
     pub(crate) fn attempt(
         &self,
         address: IpAddr,
@@ -55,7 +53,7 @@ impl FailedLogins {
         let recent = failures
             .get(&key)
             .copied()
-            .filter(|known| known.is_recent(now));
+            .filter(|entry| entry.is_recent(now));
         if let Some(recent) = recent {
             let remaining = recent
                 .delay()
@@ -65,12 +63,11 @@ impl FailedLogins {
             }
         }
 
-        // If the table is full, an expired entry makes room, or else the one with the fewest
-        // failures.
+        // Evict an expired entry if possible, otherwise the entry with the fewest failures.
         if failures.len() >= ENTRIES_MAX && !failures.contains_key(&key) {
             let least_important = failures
                 .iter()
-                .min_by_key(|(_, known)| (known.is_recent(now), known.count, known.last_at))
+                .min_by_key(|(_, entry)| (entry.is_recent(now), entry.count, entry.last_at))
                 .map(|(key, _)| key.clone());
             if let Some(evicted) = least_important {
                 failures.remove(&evicted);
@@ -88,14 +85,14 @@ impl FailedLogins {
         Ok(())
     }
 
-    /// Removes the failures of an address for a user.
-    pub(crate) fn succeeded(&self, address: IpAddr, user: &str) {
+    /// Clears the backoff after a successful login.
+    pub(crate) fn reset(&self, address: IpAddr, user: &str) {
         self.0.lock().remove(&(network(address), user.to_owned()));
     }
 }
 
-/// Returns an IPv4 address as it is, and the /64 network of an IPv6 address, because a single
-/// client can use all addresses in that network.
+/// Truncates an IPv6 address to its /64 prefix, because a single client can use any address in that
+/// network. IPv4 addresses are returned unchanged.
 fn network(address: IpAddr) -> IpAddr {
     match address.to_canonical() {
         IpAddr::V6(address) => Ipv6Addr::from_bits(address.to_bits() >> 64 << 64).into(),
@@ -107,18 +104,15 @@ fn network(address: IpAddr) -> IpAddr {
 mod tests {
     use super::*;
 
-    /// Each accepted `attempt` counts as a failure until `succeeded` is called. An attempt that
-    /// comes too early returns the remaining delay. IPv6 addresses count by their /64 network, so
-    /// the attacker and the real user `ada` are in different networks.
     #[test]
-    fn delay_grows_only_for_this_user_and_network() {
+    fn backoff_is_per_user_and_network() {
         let (logins, start) = (FailedLogins::default(), Instant::now());
         let address = |text: &str| text.parse::<IpAddr>().unwrap();
         let attacker = address("2001:db8::1");
         let other_network = address("2001:db8:1::1");
 
-        // After the free attempts, the attacker's whole network must wait one second.
-        for _ in 0..UNDELAYED_ATTEMPTS {
+        // Once backoff starts, the attacker's entire /64 must wait one second.
+        for _ in 0..ATTEMPTS_BEFORE_BACKOFF {
             logins.attempt(attacker, "ada", start).unwrap();
         }
         assert_eq!(
@@ -126,11 +120,11 @@ mod tests {
             Err(Duration::from_secs(1))
         );
 
-        // Neither another user name nor another network is delayed.
+        // Other usernames and networks are unaffected.
         logins.attempt(attacker, "bob", start).unwrap();
         logins.attempt(other_network, "ada", start).unwrap();
 
-        // The next failure doubles the delay to two seconds, so one is left a second later.
+        // The next failure doubles the delay to two seconds.
         logins
             .attempt(attacker, "ada", start + Duration::from_secs(1))
             .unwrap();
@@ -139,21 +133,21 @@ mod tests {
             Err(Duration::from_secs(1))
         );
 
-        // A successful login ends the delay.
-        logins.succeeded(attacker, "ada");
+        // A successful login resets the backoff.
+        logins.reset(attacker, "ada");
         logins
             .attempt(attacker, "ada", start + Duration::from_secs(2))
             .unwrap();
     }
 
     #[test]
-    fn number_of_entries_is_limited() {
+    fn table_size_is_bounded() {
         let (logins, address, now) = (
             FailedLogins::default(),
             IpAddr::from([10, 0, 0, 1]),
             Instant::now(),
         );
-        for _ in 0..UNDELAYED_ATTEMPTS {
+        for _ in 0..ATTEMPTS_BEFORE_BACKOFF {
             logins.attempt(address, "ada", now).unwrap();
         }
         for user in 0..=ENTRIES_MAX {
@@ -162,7 +156,7 @@ mod tests {
         assert_eq!(logins.0.lock().len(), ENTRIES_MAX);
         assert!(
             logins.attempt(address, "ada", now).is_err(),
-            "the delay remains"
+            "backoff should survive eviction"
         );
     }
 }

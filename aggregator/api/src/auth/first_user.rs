@@ -1,4 +1,4 @@
-//! The first user of a cluster, who can add all others. No default password exists.
+//! Creates a cluster's first user, who can then add others. There is no default password.
 
 use std::time::Duration;
 
@@ -12,19 +12,19 @@ use tracing::{info, warn};
 
 use super::login::new_link;
 use super::password::hash_password;
-use super::secret::is_name;
+use super::secret::is_valid_name;
 use crate::ClusterView;
 
 const NAME_DEFAULT: &str = "admin";
 
-/// Pause before the next attempt while the cluster has no leader.
+/// Delay between attempts while the cluster has no leader.
 const RETRY_INTERVAL: Duration = Duration::from_secs(2);
 
 /// The first user, as configured.
 #[derive(Debug)]
 pub struct FirstUser {
     name: String,
-    /// `None` for a one-time link.
+    /// If `None`, a one-time link is generated.
     login: Option<LoginMethod>,
 }
 
@@ -37,7 +37,7 @@ impl FirstUser {
             .unwrap_or(NAME_DEFAULT)
             .to_owned();
         ensure!(
-            is_name(&name),
+            is_valid_name(&name),
             "invalid `api.admin_name`: use letters, digits and the characters ._-+@"
         );
 
@@ -56,11 +56,11 @@ impl FirstUser {
     }
 }
 
-/// Adds the first user if nobody can log in. Without a configured password, the log contains a
-/// one-time link at `external_url` or at the address of this node.
+/// Adds the first user if no existing user can log in. If no password is configured, logs a
+/// one-time link based on `external_url` or this member's address.
 pub async fn add_first_user(
     view: impl ClusterView,
-    node_name: String,
+    member_name: String,
     FirstUser {
         name,
         login: configured,
@@ -69,7 +69,7 @@ pub async fn add_first_user(
     address: String,
     stop: CancellationToken,
 ) {
-    let author = Author::new(AuthorKind::Member, node_name);
+    let author = Author::new(AuthorKind::Member, member_name);
     loop {
         let (login, link) = match &configured {
             Some(login) => (login.clone(), None),
@@ -85,14 +85,12 @@ pub async fn add_first_user(
 
         let action = UserAction::ChangeAccount(change);
 
-        // The outer result says whether the action was committed, and the inner one whether the
-        // state has accepted it.
         match view.apply_user_action(author.clone(), action).await {
             Ok(Ok(())) => {
                 log_added(&name, link, &config, &address);
                 return;
             }
-            // Another user exists.
+            // The cluster already has a user.
             Ok(Err(_)) => return,
             // The cluster cannot commit yet.
             Err(_) => {
@@ -105,7 +103,7 @@ pub async fn add_first_user(
     }
 }
 
-/// Logs how the first user can log in.
+/// Logs login instructions for the first user.
 fn log_added(name: &str, link: Option<Secret>, config: &CurrentConfig, address: &str) {
     let Some(Secret(link)) = link else {
         info!("added user {name} with the password in `api.admin_password_file`");
@@ -117,7 +115,7 @@ fn log_added(name: &str, link: Option<Secret>, config: &CurrentConfig, address: 
     let link = format!("{}/{link}", url.trim_end_matches('/'));
     warn!(
         link,
-        "nobody can log in yet: set the password of user {name} with this one-time link, which is \
-         valid for 24 h"
+        "no user can log in yet; use this one-time link within 24 hours to set a password for \
+         {name}"
     );
 }

@@ -1,4 +1,4 @@
-//! Logins with a password or a one-time link.
+//! Password and one-time link logins.
 
 use std::time::{Duration, Instant};
 
@@ -7,11 +7,11 @@ use tiercel_rest as rest;
 use tiercel_state::{LoginMethod, UnixMillis, rfc3339};
 
 use super::password::is_too_short;
-use super::secret::{is_name, new_secret};
+use super::secret::{is_valid_name, new_secret};
 use super::users::read_user;
 use crate::{Api, ApiError};
 
-/// Like [`verify_password`], but rejects a password that only permits setting a new one.
+/// Like [`verify_password`], but fails if the password must be changed first.
 pub(crate) async fn verify_login(
     api: &Api,
     request: &Parts,
@@ -27,25 +27,24 @@ pub(crate) async fn verify_login(
     }
 }
 
-/// Checks a password, and returns the login method of its user. Neither the error nor the response
-/// time reveals whether the user exists.
+/// Verifies a password and returns the user's login method. Neither the error nor the response time
+/// reveals whether the user exists.
 pub(crate) async fn verify_password(
     api: &Api,
     request: &Parts,
     name: &str,
     password: rest::Secret,
 ) -> Result<LoginMethod, ApiError> {
-    // Invalid names all count as one name. Otherwise attackers could fill the memory with long
-    // names.
-    let name = if is_name(name) { name } else { "" };
+    // Track all invalid names under one key, so an attacker can't exhaust memory with long names.
+    let name = if is_valid_name(name) { name } else { "" };
     let address = api.auth.client_address(request);
 
-    // The attempt counts as failed until `succeeded` is called below.
-    let delayed = |retry_after| ApiError::TooManyLogins { retry_after };
+    // The attempt counts as a failure until `reset` is called below.
+    let rate_limit_error = |retry_after| ApiError::TooManyLogins { retry_after };
     api.auth
         .failed_logins
         .attempt(address, name, Instant::now())
-        .map_err(delayed)?;
+        .map_err(rate_limit_error)?;
 
     api.operations.catch_up().await?;
     let hash = read_user(api, name, |user| match &user.login {
@@ -56,31 +55,31 @@ pub(crate) async fn verify_password(
         | LoginMethod::Oidc(_) => None,
     });
 
-    // Without a hash, `verify` takes the same time and returns false.
-    let is_right = api
+    // If there is no hash, `verify` takes just as long and returns false.
+    let is_correct = api
         .auth
         .passwords
         .verify(address, password, hash.clone())
         .await?;
-    let Some(hash) = hash.filter(|_| is_right) else {
+    let Some(hash) = hash.filter(|_| is_correct) else {
         tracing::warn!(%address, user = name, "login failed");
         return Err(ApiError::LoginFailed {
-            message: "wrong user name or password",
+            message: "invalid username or password",
         });
     };
 
-    api.auth.failed_logins.succeeded(address, name);
+    api.auth.failed_logins.reset(address, name);
     Ok(LoginMethod::Password(hash))
 }
 
-/// One-time links expire after this time. A user is expected to get the link on the same day.
-const LINK_VALID: Duration = Duration::from_hours(24);
+/// Users are expected to receive their link on the day it is created.
+const LINK_LIFETIME: Duration = Duration::from_hours(24);
 
 /// Creates a one-time link.
 pub(crate) fn new_link(name: &str, now: UnixMillis) -> (LoginMethod, rest::PasswordLink) {
     let (rest::Secret(secret), hash) = new_secret(name);
-    let expires_at = now.plus(LINK_VALID);
-    // Browsers do not send what follows `#`, so the secret appears in no access log.
+    let expires_at = now.plus(LINK_LIFETIME);
+    // Browsers don't send the URL fragment, which keeps the secret out of access logs.
     let link = Some(rest::Secret(format!("login#link={secret}")));
     (
         LoginMethod::Link { hash, expires_at },

@@ -1,4 +1,4 @@
-//! Authentication and authorization of requests.
+//! Request authentication and authorization.
 
 mod failed_logins;
 mod first_user;
@@ -10,7 +10,7 @@ mod permission;
 mod preload;
 mod proxy;
 mod secret;
-mod sso_refusal;
+mod sso_rejection;
 mod token;
 mod users;
 
@@ -42,9 +42,9 @@ pub(crate) use preload::ensure_preloaded;
 pub use preload::preload_agent_token;
 use proxy::Proxies;
 pub(crate) use secret::{
-    cookie, is_name, new_oidc_name, new_secret, parse_secret, set_session_cookie, sha256,
+    cookie, is_valid_name, new_oidc_name, new_secret, parse_secret, set_session_cookie, sha256,
 };
-pub(crate) use sso_refusal::SsoRefusal;
+pub(crate) use sso_rejection::SsoRejection;
 pub use token::{Token, TokenError};
 use users::enabled_access;
 pub(crate) use users::read_user;
@@ -56,45 +56,45 @@ use self::login::verify_login;
 use super::content_type::is_json;
 use super::{Api, ApiError};
 
-/// Limit for the requests that wait for the leader at the same time because their secret is unknown
-/// to this node.
+/// Maximum number of concurrent requests that can wait on the leader because this member doesn't
+/// recognize their secret.
 const LOOKUPS_MAX: usize = 8;
 
-/// Ways to authenticate, besides client certificates and the users in the replicated state.
+/// Authentication methods other than client certificates and the users in the replicated state.
 #[derive(Debug)]
 pub struct Authenticator {
     tokens: Vec<Token>,
-    /// Hash of the token in `agent_ca.token_file`. Only the replicated state says whether it is valid.
+    /// Hash of the token in `agent_ca.token_file`. The replicated state determines whether the
+    /// token is valid.
     pub(crate) agent_token: Option<SecretHash>,
     proxy: Proxies,
     pub(crate) passwords: Passwords,
     pub(crate) failed_logins: FailedLogins,
     pub(crate) oidc: Option<Oidc>,
     pub(crate) lookups: Semaphore,
-    /// At most one use of a secret is recorded at a time.
-    uses: Arc<Semaphore>,
+    /// Allows only one in-flight update of a secret's last-used time.
+    last_used_updates: Arc<Semaphore>,
 }
 
 impl Authenticator {
-    /// Reads the files with tokens and certificates. A token or an OpenID Connect provider that
-    /// fails to load is left out, so nobody can authenticate with it. Its error is added to
-    /// `errors`.
+    /// Loads the token and certificate files. If a token or the OpenID Connect provider fails to
+    /// load, it is disabled and the error is appended to `errors`.
     pub fn load(settings: &ApiSettings, errors: &mut Vec<anyhow::Error>) -> Self {
         let tokens = settings.tokens.iter().filter_map(|token| {
-            let read = Token::read(token).context("failed to load `api.tokens`");
-            read.map_err(|error| errors.push(error)).ok()
+            let result = Token::read(token).context("failed to load `api.tokens`");
+            result.map_err(|error| errors.push(error)).ok()
         });
         let tokens = tokens.collect();
 
         let agent_token = settings.agent_token_file.as_ref().and_then(|path| {
-            let read =
+            let result =
                 token::read_join_token_file(path).context("failed to load `agent_ca.token_file`");
-            Some(sha256(&read.map_err(|error| errors.push(error)).ok()?))
+            Some(sha256(&result.map_err(|error| errors.push(error)).ok()?))
         });
 
         let oidc = settings.oidc.clone().and_then(|oidc| {
-            let loaded = Oidc::new(oidc).context("failed to load `api.oidc`");
-            loaded.map_err(|error| errors.push(error)).ok()
+            let result = Oidc::new(oidc).context("failed to load `api.oidc`");
+            result.map_err(|error| errors.push(error)).ok()
         });
         Self {
             agent_token,
@@ -103,7 +103,7 @@ impl Authenticator {
         }
     }
 
-    /// Creates an authenticator with these bearer tokens.
+    /// Creates an authenticator that accepts the given bearer tokens.
     pub fn new(tokens: Vec<Token>, proxy: ApiProxy) -> Self {
         Self {
             tokens,
@@ -113,27 +113,27 @@ impl Authenticator {
             failed_logins: FailedLogins::default(),
             oidc: None,
             lookups: Semaphore::new(LOOKUPS_MAX),
-            uses: Arc::new(Semaphore::new(1)),
+            last_used_updates: Arc::new(Semaphore::new(1)),
         }
     }
 
-    /// Returns the client address by which logins are rate-limited.
+    /// Returns the client address used to rate-limit logins.
     pub(crate) fn client_address(&self, request: &Parts) -> IpAddr {
         self.proxy
             .client_address(remote_address(request).ip(), &request.headers)
     }
 }
 
-/// The authenticated sender of a request.
+/// An authenticated caller.
 #[derive(Debug, Clone)]
 pub(crate) struct Principal {
-    /// Name and kind, as in the audit log.
+    /// The identity recorded in the audit log.
     pub(crate) author: Author,
     /// Role and scope.
     pub(crate) access: Access,
-    /// Hash of the secret of a session, or of a token of a user.
+    /// Hash of the session secret or user token.
     pub(crate) secret: Option<SecretHash>,
-    /// The client certificate, if it has authenticated the request.
+    /// The client certificate, if it was used to authenticate the request.
     pub(crate) certificate: Option<Peer>,
 }
 
@@ -157,21 +157,21 @@ impl Principal {
         }
     }
 
-    /// Whether the sender has a permission. Tokens cannot manage accounts: a stolen token must not
-    /// create a token or a user that would remain after the stolen token is revoked.
-    pub(crate) fn permits(&self, permission: Permission) -> bool {
-        let is_for_tokens = !matches!(
+    /// Returns whether the caller has `permission`. Tokens can never manage accounts. Otherwise, a
+    /// stolen token could be used to create credentials that survive its revocation.
+    pub(crate) fn has_permission(&self, permission: Permission) -> bool {
+        let is_allowed_for_tokens = !matches!(
             permission,
             Permission::ManageOwnAccount | Permission::ManageUsers
         );
-        (is_for_tokens || self.author.kind != AuthorKind::Token)
+        (is_allowed_for_tokens || self.author.kind != AuthorKind::Token)
             && permission.role() <= self.access.role
     }
 
-    /// Whether the sender can manage the tokens of other users. A sender with a scope cannot,
-    /// because the tokens of other users could see all alerts.
-    pub(crate) fn manages_users(&self) -> bool {
-        self.permits(Permission::ManageUsers) && self.access.scope.is_empty()
+    /// Returns whether the caller can manage other users and their tokens. Scoped callers can't,
+    /// because those tokens might grant access to all alerts.
+    pub(crate) fn can_manage_users(&self) -> bool {
+        self.has_permission(Permission::ManageUsers) && self.access.scope.is_empty()
     }
 
     /// Returns the condition that all alerts in the response must match.
@@ -184,12 +184,12 @@ impl Principal {
                 "invalid scope"
             );
             ApiError::Internal {
-                message: "the scope of the user is invalid; an admin can set a new one",
+                message: "the user's scope is invalid; ask an admin to set a new one",
             }
         })
     }
 
-    /// Returns the filter for alerts that the sender may see.
+    /// Returns a filter that matches the alerts visible to the caller.
     pub(crate) fn filter(&self) -> Result<Filter, ApiError> {
         Ok(Filter {
             conditions: self.scope()?.into_iter().collect(),
@@ -197,21 +197,21 @@ impl Principal {
         })
     }
 
-    /// Whether the sender's credentials and permissions are unchanged. Long responses, such as
-    /// streams, check this repeatedly.
+    /// Returns whether the caller's credentials and permissions are unchanged. Long-running
+    /// responses such as streams check this periodically.
     pub(crate) fn is_valid(&self, api: &Api) -> bool {
-        let user = self.author.person();
+        let user = self.author.username();
         let access = match (self.secret, self.author.kind) {
             (Some(secret), _) => {
                 let now = api.view.now();
-                read_user(api, user, |known| {
-                    known.authenticate(&secret, now).map(|found| found.access)
+                read_user(api, user, |account| {
+                    account.authenticate(&secret, now).map(|found| found.access)
                 })
             }
-            // A proxy has authenticated the user.
+            // The user was authenticated by a proxy.
             (None, AuthorKind::User) => enabled_access(api, user),
             // A certificate is valid until it is revoked, and a token from `api.tokens` is valid
-            // until the node restarts.
+            // until the member restarts.
             (None, _) => {
                 return self
                     .certificate
@@ -222,16 +222,17 @@ impl Principal {
         access.as_ref() == Some(&self.access)
     }
 
-    /// Returns the author for a change, after checking the permissions again. The sender was
-    /// authenticated before the body was read, and could have delayed the body for a long time.
+    /// Rechecks the caller's permissions and returns the author to record for a change.
+    /// Authentication happens before the body is read, and the caller could have stalled for a long
+    /// time in between.
     pub(crate) fn confirmed_author(&self, api: &Api) -> Result<Author, ApiError> {
-        let message = "the permissions have changed during the request";
+        let message = "permissions changed during the request";
         self.is_valid(api)
             .then(|| self.author.clone())
             .ok_or(ApiError::Unauthorized { message })
     }
 
-    /// Returns the name of the user. Fails if the sender is not a user who has logged in.
+    /// Returns the username. Fails unless the caller is a logged-in user.
     pub(crate) fn user(&self) -> Result<&Text, ApiError> {
         match self.author.kind {
             AuthorKind::User => Ok(&self.author.name),
@@ -241,14 +242,15 @@ impl Principal {
             | AuthorKind::Member
             | AuthorKind::Agent
             | AuthorKind::PagerDuty => Err(ApiError::Rejected {
-                message: "this requires a login: certificates and tokens are not users".to_owned(),
-                hint: "log in, or name the user".to_owned(),
+                message: "this operation requires a logged-in user, not a certificate or token"
+                    .to_owned(),
+                hint: "log in or specify a user".to_owned(),
             }),
         }
     }
 }
 
-/// Parses a scope; an empty one includes all alerts.
+/// Parses a scope. An empty scope matches all alerts.
 pub(crate) fn parse_scope(text: &str) -> Result<Option<SearchCondition>, SearchError> {
     Some(text)
         .filter(|text| !text.is_empty())
@@ -260,16 +262,16 @@ impl<S: Sync> FromRequestParts<S> for Principal {
     type Rejection = ApiError;
 
     async fn from_request_parts(request: &mut Parts, _: &S) -> Result<Self, ApiError> {
-        // `authorize` adds the principal to all routes that are not public.
+        // `authorize` inserts the principal on every non-public route.
         let principal = request.extensions.get::<Self>().cloned();
         principal.ok_or(ApiError::Internal {
-            message: "a public route has asked for the principal",
+            message: "no principal is available on a public route",
         })
     }
 }
 
-/// The middleware of the listener without TLS. If `api.proxy.addresses` is set, it rejects all
-/// other clients.
+/// Middleware for the plain HTTP listener. If `api.proxy.addresses` is set, rejects connections
+/// from any other address.
 pub(crate) async fn require_proxy(
     State(api): State<Arc<Api>>,
     request: Request,
@@ -277,78 +279,75 @@ pub(crate) async fn require_proxy(
     let (head, body) = request.into_parts();
 
     let peer = remote_address(&head).ip().to_canonical();
-    if !api.auth.proxy.admits(peer) {
+    if !api.auth.proxy.allows(peer) {
         return Err(ApiError::Forbidden {
-            message: format!("this port is for proxies, and {peer} is none"),
-            hint: "use HTTPS, or add it to api.proxy.addresses".to_owned(),
+            message: format!("{peer} is not a trusted proxy"),
+            hint: "use HTTPS, or add the address to `api.proxy.addresses`".to_owned(),
         });
     }
 
     Ok(Request::from_parts(head, body))
 }
 
-/// What [`authorize`] needs to know about a route.
+/// Per-route state for [`authorize`].
 #[derive(Clone)]
 pub(crate) struct Guard {
     pub(crate) api: Arc<Api>,
     pub(crate) permission: Permission,
-    /// Whether users who may see only some alerts can use the route.
-    pub(crate) obeys_scope: bool,
+    /// Whether the route filters by the caller's scope, which makes it available to scoped users.
+    pub(crate) enforces_scope: bool,
 }
 
-/// The middleware of each route. It adds the [`Principal`] to a request, or rejects the request
-/// with 401, or with 403 if the permission is missing.
+/// Per-route middleware that attaches the [`Principal`] to the request. Responds with 401 if
+/// authentication fails, or 403 if the caller doesn't have the required permission.
 pub(crate) async fn authorize(
     State(guard): State<Guard>,
     request: Request,
 ) -> Result<Request, ApiError> {
     let (mut head, body) = request.into_parts();
 
-    // axum would pass HEAD to the handler of GET, which may create a backup that nobody receives.
+    // axum would route HEAD to the GET handler, which might create a backup only to discard it.
     if head.method == Method::HEAD {
         let method = head.method.to_string();
         return Err(ApiError::MethodNotAllowed { method });
     }
 
-    // A page of another site must not cause changes, or reads that need a higher permission, such
-    // as a backup.
-    let only_reads = head.method == Method::GET
+    // Cross-site requests must not trigger writes or privileged reads such as backups.
+    let is_unprivileged_read = head.method == Method::GET
         && matches!(guard.permission, Permission::Public | Permission::Read);
-    if !only_reads {
+    if !is_unprivileged_read {
         check_origin(&guard.api, &head)?;
     }
 
     if guard.permission != Permission::Public {
         let principal = authenticate(&guard.api, &head).await?;
         mark_authenticated(&head);
-        check_permission(&principal, guard.permission, guard.obeys_scope)?;
+        check_permission(&principal, guard.permission, guard.enforces_scope)?;
         head.extensions.insert(principal);
     }
 
     Ok(Request::from_parts(head, body))
 }
 
-/// Fails if the sender may not use a route that requires `permission`. `obeys_scope` says whether
-/// the route limits itself to the sender's scope.
 fn check_permission(
     principal: &Principal,
     permission: Permission,
-    obeys_scope: bool,
+    enforces_scope: bool,
 ) -> Result<(), ApiError> {
     let name = permission.name();
     let role = permission.role();
 
-    // If the role is high enough, the permission is lacking because the sender uses a token.
-    if !principal.permits(permission) && principal.access.role >= role {
+    // If the role is sufficient, the permission was denied because the caller is using a token.
+    if !principal.has_permission(permission) && principal.access.role >= role {
         return Err(ApiError::Forbidden {
-            message: format!("tokens do not have permission `{name}`"),
+            message: format!("the `{name}` permission is not available to tokens"),
             hint: "log in, or use a client certificate".to_owned(),
         });
     }
 
-    if !principal.permits(permission) {
+    if !principal.has_permission(permission) {
         return Err(ApiError::Forbidden {
-            message: format!("this requires role {role} (permission `{name}`)"),
+            message: format!("this operation requires the {role} role (`{name}` permission)"),
             hint: format!(
                 "ask an admin for the role, or use a certificate from \
                  `tiercel-certs issue client NAME --role {role}`"
@@ -356,27 +355,28 @@ fn check_permission(
         });
     }
 
-    if !obeys_scope && !principal.access.scope.is_empty() {
+    if !enforces_scope && !principal.access.scope.is_empty() {
         return Err(ApiError::Forbidden {
-            message: "users with a scope cannot use this, because it shows all alerts or changes \
-                      their handling"
-                .to_owned(),
-            hint: format!("the scope is: {}", principal.access.scope),
+            message:
+                "this operation is not available to scoped users because it exposes or affects \
+                 all alerts"
+                    .to_owned(),
+            hint: format!("your scope is: {}", principal.access.scope),
         });
     }
     Ok(())
 }
 
-/// Returns who has sent a request. Secrets are tried before the client certificate, because a
-/// browser sends its certificate without being asked.
+/// Identifies the caller. Secrets take precedence over the client certificate, because browsers
+/// send certificates automatically.
 async fn authenticate(api: &Arc<Api>, request: &Parts) -> Result<Principal, ApiError> {
     let address = remote_address(request);
 
-    // A trusted proxy can name the user in a header.
+    // A trusted proxy can pass the username in a header.
     if let Some(name) = api.auth.proxy.user(address.ip(), &request.headers) {
-        let message = "the proxy has authenticated an unknown or disabled user";
+        let message = "the user authenticated by the proxy is unknown or disabled";
         return enabled_access(api, name)
-            .filter(|_| is_name(name))
+            .filter(|_| is_valid_name(name))
             .map(|access| Principal::new(AuthorKind::User, name, access))
             .ok_or(ApiError::Unauthorized { message });
     }
@@ -385,8 +385,8 @@ async fn authenticate(api: &Arc<Api>, request: &Parts) -> Result<Principal, ApiE
         return authenticate_basic(api, request, name, password).await;
     }
 
-    // The secret is a bearer token or a session cookie. An error means that the request has none,
-    // or a malformed one. A certificate can still authenticate such a request.
+    // Don't fail yet if the bearer token or session cookie is missing or malformed. The request may
+    // still have a valid certificate.
     let secret = presented_secret(&request.headers);
     if let Ok(secret) = secret
         && let Some(principal) = find_principal(api, secret).await
@@ -400,7 +400,7 @@ async fn authenticate(api: &Arc<Api>, request: &Parts) -> Result<Principal, ApiE
         return Ok(principal);
     }
 
-    // If the request has no secret at all, return that error without logging it.
+    // A missing or malformed secret isn't worth logging.
     secret?;
     tracing::warn!(
         peer = address.to_string(),
@@ -418,7 +418,7 @@ async fn authenticate_basic(
     name: String,
     password: String,
 ) -> Result<Principal, ApiError> {
-    // Programs can use a token as the password, which needs no expensive hash for each request.
+    // API clients can pass a token as the password to avoid an expensive hash on every request.
     if let Some(principal) = find_principal(api, &password).await {
         return Ok(principal);
     }
@@ -430,7 +430,7 @@ async fn authenticate_basic(
         .ok_or(ApiError::Unauthorized { message })
 }
 
-/// Returns `None` if the certificate has no role for the API, and fails if it is revoked.
+/// Returns `None` if the certificate has no API role, or an error if it has been revoked.
 fn authenticate_certificate(api: &Api, peer: &Peer) -> Result<Option<Principal>, ApiError> {
     let name = peer.identity.name();
     if is_revoked(api, peer) {
@@ -440,7 +440,7 @@ fn authenticate_certificate(api: &Api, peer: &Peer) -> Result<Option<Principal>,
             "rejected a revoked certificate"
         );
         return Err(ApiError::Unauthorized {
-            message: "the client certificate is revoked",
+            message: "the client certificate has been revoked",
         });
     }
 
@@ -457,7 +457,7 @@ fn authenticate_certificate(api: &Api, peer: &Peer) -> Result<Option<Principal>,
     }))
 }
 
-/// Returns the name and password of basic authentication.
+/// Returns the basic auth username and password.
 fn basic_credentials(headers: &HeaderMap) -> Option<(String, String)> {
     let (scheme, credentials) = headers.get(AUTHORIZATION)?.to_str().ok()?.split_once(' ')?;
     let decoded = BASE64_STANDARD
@@ -468,7 +468,7 @@ fn basic_credentials(headers: &HeaderMap) -> Option<(String, String)> {
     Some((name.to_owned(), password.to_owned()))
 }
 
-/// Returns the bearer token or the cookie of a request.
+/// Returns the request's bearer token or session cookie.
 fn presented_secret(headers: &HeaderMap) -> Result<&str, ApiError> {
     let Some(header) = headers.get(AUTHORIZATION) else {
         let message = "login, client certificate or bearer token required";
@@ -485,9 +485,9 @@ fn presented_secret(headers: &HeaderMap) -> Result<&str, ApiError> {
     })
 }
 
-/// Finds the token or session with a secret.
+/// Looks up a token or session by its secret.
 async fn find_principal(api: &Arc<Api>, text: &str) -> Option<Principal> {
-    // Tokens from the configuration file belong to no user, and have no scope.
+    // Tokens from the configuration file have no owner or scope.
     if let Some(token) = api.auth.tokens.iter().find(|token| token.matches(text)) {
         let access = Access {
             role: token.role,
@@ -496,20 +496,19 @@ async fn find_principal(api: &Arc<Api>, text: &str) -> Option<Principal> {
         return Some(Principal::new(AuthorKind::Token, &*token.name, access));
     }
 
-    // All other secrets begin with the name of their user. The state has only their hashes.
+    // All other secrets are prefixed with the username. The state stores only their hashes.
     let (user, secret) = parse_secret(text)?;
-    let find = |now| read_user(api, &user, |known| known.authenticate(&secret, now));
+    let find = |now| read_user(api, &user, |account| account.authenticate(&secret, now));
     let mut found = find(api.view.now());
     if found.is_none() {
-        // The secret may have been created through another member a moment ago. Anybody can send
-        // unknown secrets, so only a few such requests may wait for the leader at the same time.
+        // The secret may have just been created on another member. Anyone can send a bogus secret,
+        // so limit how many requests can wait on the leader concurrently.
         let _permit = api.auth.lookups.try_acquire().ok()?;
         api.operations.catch_up().await.ok()?;
         found = find(api.view.now());
     }
     let found = found?;
 
-    // `found.token` is the name of the token, or `None` for a session.
     let (kind, name) = match found.token {
         Some(token) => (AuthorKind::Token, format!("{user}/{token}").into()),
         None => (AuthorKind::User, user.clone()),
@@ -519,63 +518,62 @@ async fn find_principal(api: &Arc<Api>, text: &str) -> Option<Principal> {
         ..Principal::new(kind, name, found.access)
     };
 
-    // From time to time, the cluster records that the session or token is still in use. The
-    // permit `recording` allows one such change at a time.
-    if found.is_use_due
-        && let Ok(recording) = api.auth.uses.clone().try_acquire_owned()
+    // Periodically update the last-used time of the session or token.
+    if found.should_record_use
+        && let Ok(permit) = api.auth.last_used_updates.clone().try_acquire_owned()
     {
         let api = api.clone();
         let author = principal.author.clone();
-        // The request does not wait for this change, so that users can still read without a quorum.
+        // Do this in the background so that reads keep working without a quorum.
         tokio::spawn(async move {
             let change = UserAction::ChangeAccount(AccountChange::Use { user, secret });
             if let Err(error) = api.view.apply_user_action(author, change).await {
-                tracing::debug!(%error, "failed to record the use of a session or token");
+                tracing::debug!(%error, "failed to update last-used time of session or token");
             }
-            drop(recording);
+            drop(permit);
         });
     }
     Some(principal)
 }
 
-/// Protects against cross-site request forgery: a page of another site can make a browser send a
-/// request with the user's certificate. Clients other than browsers send neither `Sec-Fetch-Site`
-/// nor `Origin`, and pass. DNS rebinding needs no check, because our certificate does not have the
-/// attacker's host name.
+/// Protects against cross-site request forgery, in which another site makes the browser send a
+/// request with the user's certificate. Non-browser clients send neither `Sec-Fetch-Site` nor
+/// `Origin` and are let through. DNS rebinding isn't a concern, because our certificate isn't valid
+/// for the attacker's hostname.
 fn check_origin(api: &Api, request: &Parts) -> Result<(), ApiError> {
     let is_same_origin = match (
         header(request, "sec-fetch-site"),
         header(request, ORIGIN.as_str()),
     ) {
-        // The value `none` means that no page has caused the request, as with a bookmark.
+        // `none` means that the user initiated the request, for example from a bookmark.
         (Some(site), _) => matches!(site, "same-origin" | "none"),
-        // To a proxy without TLS, browsers send only the header `Origin`.
+        // Over plain HTTP, browsers send `Origin` but not `Sec-Fetch-Site`.
         (None, Some(origin)) => is_our_origin(api, request, origin),
         (None, None) => true,
     };
     if !is_same_origin {
         return Err(ApiError::Forbidden {
-            message: "the request comes from a page of another origin".to_owned(),
-            hint: "use the web UI of this cluster; behind a proxy, set external_url to the URL in \
-                   the browser"
+            message: "cross-origin requests are not allowed".to_owned(),
+            hint: "use this cluster's web UI; if it is behind a proxy, set `external_url` to the \
+                 URL shown in the browser"
                 .to_owned(),
         });
     }
 
-    // A form of another site can send a POST, but not with this content type.
+    // A cross-site form can send a POST, but not with a JSON content type.
     if request.method == Method::POST && !is_json(&request.headers) {
         return Err(ApiError::parameter(
             "body",
             "not JSON",
-            "send content-type application/json",
+            "set Content-Type to application/json",
         ));
     }
     Ok(())
 }
 
-/// Whether an origin is the host that the request was sent to, or the host of `external_url`.
+/// Returns whether `origin` matches the request's host or `external_url`.
 fn is_our_origin(api: &Api, request: &Parts, origin: &str) -> bool {
-    // HTTP/2 has the host in the URL instead of a header.
+    // HTTP/2 carries the host in the URI instead of a header.
     let authority = request.uri.authority().map(|authority| authority.as_str());
     let host = header(request, HOST.as_str()).or(authority);
     if host.is_some() && origin.strip_prefix("https://") == host {
@@ -588,7 +586,7 @@ fn is_our_origin(api: &Api, request: &Parts, origin: &str) -> bool {
     path.is_some_and(|path| path.is_empty() || path.starts_with('/'))
 }
 
-/// Returns the value of a header. A value that is not ASCII is returned as an empty text.
+/// Returns a header's value, or an empty string if the value isn't ASCII.
 fn header<'a>(request: &'a Parts, name: &str) -> Option<&'a str> {
     let value = request.headers.get(name)?;
     Some(value.to_str().unwrap_or_default())

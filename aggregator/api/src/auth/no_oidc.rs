@@ -1,6 +1,6 @@
-//! Stands in for `oidc.rs` in a build without the cargo feature `oidc`.
+//! Stub that replaces `oidc.rs` when the `oidc` Cargo feature is disabled.
 //!
-//! The types have no values, so no method but the constructors can be called.
+//! The types are uninhabited, so only their constructors can be called.
 
 use tiercel_aggregator_config::OidcSettings;
 use tiercel_http_client::Url;
@@ -27,7 +27,7 @@ impl OidcLogin {
 
 impl Oidc {
     pub(super) fn new(_: OidcSettings) -> anyhow::Result<Self> {
-        anyhow::bail!("this aggregator was built without the cargo feature `oidc`")
+        anyhow::bail!("this aggregator was built without the `oidc` Cargo feature")
     }
 
     pub(crate) fn name(&self) -> &str {

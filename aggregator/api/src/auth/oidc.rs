@@ -22,18 +22,19 @@ use tiercel_aggregator_config::OidcSettings;
 use tiercel_http_client::{HttpClient, HttpOptions, Url, is_confidential, read_secret, read_text};
 use tiercel_state::{Access, OidcIdentity};
 
-/// Path of the redirect URI below `external_url`.
+/// The redirect URI, relative to `external_url`.
 const CALLBACK: &str = "api/v1/login/oidc/callback";
 
-/// Unless `user_claim` is configured, the name of a user is the first of these claims that the
-/// provider sends, or else the subject.
+/// Claims to try, in order, for the username when `user_claim` isn't set. The fallback is the
+/// subject.
 const NAME_CLAIMS: [&str; 2] = ["preferred_username", "email"];
 
-/// Limit for the claim `sub` (OpenID Connect Core, section 2). Longer names are cut to this length.
+/// Maximum length of the `sub` claim (OpenID Connect Core, section 2). Usernames are truncated to
+/// the same length.
 const CLAIM_BYTES_MAX: usize = 255;
 
-/// Limit for the path to return to. Browsers drop cookies above 4 KiB.
-const RETURN_BYTES_MAX: usize = 2_048;
+/// Maximum length of the return path. Browsers drop cookies larger than 4 KiB.
+const RETURN_PATH_BYTES_MAX: usize = 2_048;
 
 type Client = CoreClient<
     EndpointSet,
@@ -50,28 +51,28 @@ type IdToken = openidconnect::IdToken<
     CoreJwsSigningAlgorithm,
 >;
 
-/// All claims by their names, because the configuration decides which claims are used.
+/// An untyped claim map, since the claims to use are configurable.
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(transparent)]
 struct Claims(Map<String, Value>);
 
 impl AdditionalClaims for Claims {}
 
-/// An OpenID Connect provider. Its metadata and keys are read for each login, so the provider can
-/// change them at any time.
+/// An OpenID Connect provider. Its metadata and keys are fetched on every login, so they can change
+/// at any time.
 #[derive(Debug)]
 pub(crate) struct Oidc {
     settings: OidcSettings,
     http: HttpClient,
 }
 
-/// A login in progress. The browser keeps it in a cookie, so that any member can finish the login.
+/// A login in progress. It is stored in a cookie so that any member can complete it.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct OidcLogin {
     state: CsrfToken,
     nonce: Nonce,
     verifier: PkceCodeVerifier,
-    /// The page of the web UI to open after the login.
+    /// The web UI page to open after login.
     pub(crate) return_to: String,
 }
 
@@ -81,12 +82,12 @@ impl OidcLogin {
     }
 
     pub(crate) fn cookie(&self) -> String {
-        URL_SAFE_NO_PAD.encode(serde_json::to_vec(self).expect("a login consists of texts"))
+        URL_SAFE_NO_PAD.encode(serde_json::to_vec(self).expect("a login contains only strings"))
     }
 }
 
 impl Oidc {
-    /// Checks the settings. Connects at the first login.
+    /// Validates the settings. Doesn't connect until the first login.
     pub(super) fn new(settings: OidcSettings) -> anyhow::Result<Self> {
         let url = Some(settings.issuer_url.clone());
         let ca_file = settings.ca_file.clone();
@@ -99,14 +100,13 @@ impl Oidc {
         Ok(Self { settings, http })
     }
 
-    /// Name for the login page.
+    /// The provider name shown on the login page.
     pub(crate) fn name(&self) -> &str {
         &self.settings.name
     }
 
-    /// Returns the URL of the provider at which the user logs in, and what the browser must keep to
-    /// finish the login. `base` is the URL of the web UI with a final slash. `return_to` is the
-    /// page of the web UI to show after the login.
+    /// Returns the provider's authorization URL and the state that the browser needs to complete
+    /// the login. `base` is the web UI's URL, with a trailing slash.
     pub(crate) async fn start(
         &self,
         base: &Url,
@@ -131,13 +131,15 @@ impl Oidc {
             .url();
         check_tls(&url)?;
 
-        // Anybody can put `return_to` into a link, so only a short path is accepted.
-        let is_page = |path: &String| {
+        // `return_to` is untrusted input, so accept only a short path.
+        let is_valid_path = |path: &String| {
             path.starts_with('/')
-                && path.len() <= RETURN_BYTES_MAX
+                && path.len() <= RETURN_PATH_BYTES_MAX
                 && path.bytes().all(|byte| byte.is_ascii_graphic())
         };
-        let return_to = return_to.filter(is_page).unwrap_or_else(|| "/".to_owned());
+        let return_to = return_to
+            .filter(is_valid_path)
+            .unwrap_or_else(|| "/".to_owned());
         let login = OidcLogin {
             state,
             nonce,
@@ -147,8 +149,8 @@ impl Oidc {
         Ok((url, login))
     }
 
-    /// Finishes a login with the `state` and the `code` that the provider has given to the browser.
-    /// Returns the identity and the permissions of the user.
+    /// Completes a login using the `state` and `code` from the provider's redirect. Returns the
+    /// user's identity and permissions.
     pub(crate) async fn finish(
         &self,
         base: &Url,
@@ -157,8 +159,8 @@ impl Oidc {
         code: &str,
     ) -> anyhow::Result<(OidcIdentity, Access)> {
         if state != login.state.secret() {
-            let error = anyhow::anyhow!("the browser has started another login");
-            return Err(error.context(super::SsoRefusal::Expired));
+            let error = anyhow::anyhow!("another login was started in this browser");
+            return Err(error.context(super::SsoRejection::Expired));
         }
 
         let client = self.discover(base).await?;
@@ -175,14 +177,14 @@ impl Oidc {
         let access = self
             .access(&claims)
             .with_context(|| format!("rejected {identity}"))
-            .context(super::SsoRefusal::NoRole)?;
+            .context(super::SsoRejection::NoRole)?;
         Ok((identity, access))
     }
 
     async fn discover(&self, base: &Url) -> anyhow::Result<Client> {
         let issuer = IssuerUrl::new(self.settings.issuer_url.clone())?;
         let provider = CoreProviderMetadata::discover_async(issuer, self).await;
-        let provider = provider.context("failed to read the configuration of the provider")?;
+        let provider = provider.context("failed to fetch the provider configuration")?;
         let secret = self
             .settings
             .client_secret_file
@@ -198,21 +200,21 @@ impl Oidc {
         Ok(client.set_redirect_uri(RedirectUrl::from_url(base.join(CALLBACK)?)))
     }
 
-    /// Returns the claims of the verified ID token, completed by the user info.
+    /// Verifies the ID token and returns its claims, merged with the UserInfo claims.
     async fn claims(
         &self,
         client: &Client,
         tokens: &CoreTokenResponse,
         nonce: &Nonce,
     ) -> anyhow::Result<Claims> {
-        // Parsed again, because `CoreClient` keeps only the standard claims.
+        // Reparse the token, because `CoreClient` keeps only the standard claims.
         let token: IdToken = tokens
             .id_token()
-            .context("the provider sent no ID token")?
+            .context("the provider did not return an ID token")?
             .to_string()
             .parse()?;
 
-        // The token may name further audiences, but then this client must be its authorized party.
+        // Additional audiences are allowed only if this client is the authorized party.
         let verifier = client
             .id_token_verifier()
             .set_other_audience_verifier_fn(|_| true);
@@ -225,7 +227,7 @@ impl Oidc {
 
         let mut claims = Claims::default();
         let mut is_email_unverified = token.email_verified() == Some(false);
-        // Not every provider has an endpoint for the user info.
+        // Not every provider has a UserInfo endpoint.
         if let Ok(request) =
             client.user_info(tokens.access_token().clone(), Some(token.subject().clone()))
         {
@@ -238,7 +240,7 @@ impl Oidc {
             claims.extend(&info)?;
         }
 
-        // The token is added last, so that its claims replace those of the user info.
+        // Merge the ID token last so that its claims take precedence.
         claims.extend(&token)?;
         if is_email_unverified {
             claims.0.remove("email");
@@ -248,17 +250,19 @@ impl Oidc {
 
     fn identity(&self, claims: &Claims) -> anyhow::Result<OidcIdentity> {
         let subject = claims
-            .text("sub")
+            .get_str("sub")
             .filter(|subject| subject.len() <= CLAIM_BYTES_MAX);
-        let subject = subject.context("invalid claim `sub`: empty or too long")?;
+        let subject = subject.context("invalid `sub` claim: empty or too long")?;
 
         let name = match &self.settings.user_claim {
-            Some(claim) => claims.text(claim).with_context(|| {
-                format!("claim `{claim}` is missing or not verified; change `api.oidc.user_claim`")
+            Some(claim) => claims.get_str(claim).with_context(|| {
+                format!(
+                    "the `{claim}` claim is missing or unverified; change `api.oidc.user_claim`"
+                )
             })?,
             None => NAME_CLAIMS
                 .iter()
-                .find_map(|claim| claims.text(claim))
+                .find_map(|claim| claims.get_str(claim))
                 .unwrap_or(subject),
         };
 
@@ -270,34 +274,36 @@ impl Oidc {
         })
     }
 
-    /// Returns the permissions of the first entry in `api.oidc.roles` that matches a group of the
-    /// user.
+    /// Returns the permissions from the first `api.oidc.roles` entry that matches one of the user's
+    /// groups.
     fn access(&self, Claims(claims): &Claims) -> anyhow::Result<Access> {
         let claim = &self.settings.groups_claim;
 
-        // If the user has more than 200 groups, Entra ID sends a link to them instead of the list.
+        // If the user is in more than 200 groups, Entra ID sends a link instead of the list.
         let is_reference = claims
             .get("_claim_names")
             .is_some_and(|names| names.get(claim).is_some());
         ensure!(
             !is_reference,
-            "the provider sent only a reference to claim `{claim}`; make it send fewer groups"
+            "the provider sent a reference instead of the `{claim}` claim; configure it to send \
+             fewer groups"
         );
 
-        let is_in_group = |wanted: &str| match claims.get(claim) {
-            Some(Value::Array(groups)) => groups.iter().any(|group| group == wanted),
-            single => single.is_some_and(|group| group == wanted),
+        let is_in_group = |name: &str| match claims.get(claim) {
+            Some(Value::Array(groups)) => groups.iter().any(|group| group == name),
+            single => single.is_some_and(|group| group == name),
         };
         let role = self
             .settings
             .roles
             .iter()
             .find(|role| role.group.as_deref().is_none_or(is_in_group))
-            .with_context(|| format!("no role in `api.oidc.roles` matches claim `{claim}`"))?;
+            .with_context(|| format!("no role in `api.oidc.roles` matches the `{claim}` claim"))?;
         Ok(role.access.clone())
     }
 
-    /// Sends a request of the library, with our trusted CAs, proxies, and limits for time and size.
+    /// Sends a request on behalf of the library, using our trusted CAs, proxies, timeouts and size
+    /// limits.
     async fn send(&self, request: HttpRequest) -> io::Result<HttpResponse> {
         let (head, body) = request.into_parts();
         let url = head.uri.to_string().parse().map_err(io::Error::other)?;
@@ -333,7 +339,7 @@ impl Claims {
         Ok(())
     }
 
-    fn text(&self, name: &str) -> Option<&str> {
+    fn get_str(&self, name: &str) -> Option<&str> {
         self.0.get(name)?.as_str().filter(|text| !text.is_empty())
     }
 }
@@ -341,7 +347,7 @@ impl Claims {
 fn check_tls(url: &Url) -> anyhow::Result<()> {
     ensure!(
         is_confidential(url),
-        "the provider has an endpoint without TLS at {}",
+        "the provider endpoint at {} does not use TLS",
         url.origin().ascii_serialization()
     );
     Ok(())

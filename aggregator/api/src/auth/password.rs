@@ -1,4 +1,4 @@
-//! Passwords, which are hashed with argon2id.
+//! Password hashing with Argon2id.
 
 use std::hash::{BuildHasher as _, RandomState};
 use std::net::IpAddr;
@@ -14,27 +14,27 @@ use tokio::task::spawn_blocking;
 
 use crate::ApiError;
 
-/// Shorter passwords can be guessed from their hash.
+/// Shorter passwords are vulnerable to offline cracking.
 const CHARACTERS_MIN: usize = 12;
-/// Limit for the length of a password, and so for the work that a request can cause.
+/// Maximum password length, which bounds the work per request.
 const BYTES_MAX: usize = 1024;
 
-/// Limit for the hashes that are computed at the same time. Each hash takes 20 MiB and about 20 ms
-/// of a core, and the node needs its cores for alerts.
-const PARALLEL_MAX: usize = 2;
-/// Addresses are spread over this many queues, so that the logins of one attacker do not delay the
-/// logins of everybody else.
+/// Maximum number of hashes computed concurrently. Each takes 20 MiB of memory and about 20ms of
+/// CPU time away from alert processing.
+const CONCURRENT_HASHES_MAX: usize = 2;
+/// Logins are sharded across queues by client address, so a single attacker can't delay everyone
+/// else.
 const QUEUES: usize = 64;
-/// Limit for waiting logins in a queue.
+/// Maximum number of pending logins per queue.
 const QUEUED_MAX: usize = 4;
-/// When to retry if the queue is full.
+/// The retry delay suggested to the client when its queue is full.
 const RETRY_AFTER: Duration = Duration::from_secs(1);
 
-/// The password of an unknown user is compared with this hash, so that the login takes as long as
-/// for a known user.
+/// Passwords for unknown users are checked against this hash, so timing doesn't reveal whether a
+/// user exists.
 const DUMMY_HASH: &str = "$argon2id$v=19$m=19456,t=2,p=1$bm9ib2R5bm9ib2R5bm9ib2Q$tXWnCCG9GQ3kPOtyKKBy2hYaYd4RkSm+rwEFFIbHLbQ";
 
-/// Computes the hashes of passwords, with limits for how many run and wait.
+/// Hashes and verifies passwords with bounded concurrency and queuing.
 #[derive(Debug)]
 pub(crate) struct Passwords {
     running: Arc<Semaphore>,
@@ -45,7 +45,7 @@ pub(crate) struct Passwords {
 impl Default for Passwords {
     fn default() -> Self {
         Self {
-            running: Arc::new(Semaphore::new(PARALLEL_MAX)),
+            running: Arc::new(Semaphore::new(CONCURRENT_HASHES_MAX)),
             queues: std::array::from_fn(|_| Semaphore::new(QUEUED_MAX)),
             hasher: RandomState::new(),
         }
@@ -66,7 +66,7 @@ impl Passwords {
             .await?
     }
 
-    /// Returns whether the password is right. Takes the same time if the user has none.
+    /// Returns whether the password is correct. Takes just as long if `hash` is `None`.
     pub(crate) async fn verify(
         &self,
         address: IpAddr,
@@ -92,15 +92,12 @@ impl Passwords {
         self.compute(address, verify).await
     }
 
-    /// Runs the computation of a hash on a blocking thread, with limits for how many run and wait.
-    /// Fails if the queue for the client's address is full.
+    /// Runs a hash computation on a blocking thread. Fails if the client's queue is full.
     async fn compute<T: Send + 'static>(
         &self,
         address: IpAddr,
         compute: impl FnOnce() -> T + Send + 'static,
     ) -> Result<T, ApiError> {
-        // Addresses are spread over several queues, so that one attacker does not delay all other
-        // logins.
         let queue =
             usize::try_from(self.hasher.hash_one(address) % QUEUES as u64).unwrap_or_default();
         let _queued = self.queues[queue]
@@ -113,40 +110,40 @@ impl Passwords {
             .clone()
             .acquire_owned()
             .await
-            .map_err(|_| FAILED)?;
+            .map_err(|_| HASH_ERROR)?;
 
-        // The thread owns the permit, because it continues even if the client disconnects.
-        let computed = spawn_blocking(move || {
+        // Move the permit into the thread, which keeps running even if the client disconnects.
+        let task = spawn_blocking(move || {
             let _running = running;
             compute()
         });
-        computed.await.map_err(|_| FAILED)
+        task.await.map_err(|_| HASH_ERROR)
     }
 }
 
-const FAILED: ApiError = ApiError::Internal {
-    message: "failed to compute the hash of a password",
+const HASH_ERROR: ApiError = ApiError::Internal {
+    message: "failed to hash password",
 };
 
-/// Returns whether a password is too short for users to choose. The configured password of the
-/// first user may be this short, but must then be changed at the first login.
+/// Returns whether a password is below the minimum length. The first user's configured password is
+/// exempt, but must then be changed at first login.
 pub(crate) fn is_too_short(Secret(password): &Secret) -> bool {
     password.chars().count() < CHARACTERS_MIN
 }
 
 fn invalid_length() -> ApiError {
-    let hint = format!("at least {CHARACTERS_MIN} characters, such as four random words");
+    let hint = format!("use at least {CHARACTERS_MIN} characters, such as four random words");
     ApiError::parameter("password", "too short or too long", hint)
 }
 
-/// Returns the hash of a new password with the recommended parameters and a random salt.
+/// Hashes a new password with the recommended parameters and a random salt.
 pub(crate) fn hash_password(password: &str) -> Result<PasswordHash, ApiError> {
     if password.is_empty() || password.len() > BYTES_MAX {
         return Err(invalid_length());
     }
     let hash = Argon2::default()
         .hash_password(password.as_bytes())
-        .map_err(|_| FAILED)?;
+        .map_err(|_| HASH_ERROR)?;
     Ok(PasswordHash(hash.to_string().into()))
 }
 
@@ -155,7 +152,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn only_the_right_password_matches_and_nobody_has_one() {
+    async fn rejects_wrong_passwords_and_unknown_users() {
         let (passwords, address) = (Passwords::default(), IpAddr::from([127, 0, 0, 1]));
         let secret = |text: &str| Secret(text.to_owned());
         let hash = passwords
@@ -172,8 +169,7 @@ mod tests {
         assert!(verify("correct horse battery", Some(&hash)).await);
         assert!(!verify("correct horse", Some(&hash)).await);
 
-        // An unknown user has no hash. The password is compared with `DUMMY_HASH`, and is rejected
-        // even if it matches.
+        // An unknown user is rejected even if the password matches `DUMMY_HASH`.
         assert!(!verify("nobody", None).await);
 
         // A new password needs at least 12 characters.
@@ -182,13 +178,13 @@ mod tests {
             Err(ApiError::InvalidParameter { .. })
         ));
 
-        // The parameters of a hash set the cost of a comparison, so the dummy needs those of a real
-        // hash.
+        // The parameters determine the cost of verification, so the dummy must use the same ones as
+        // a real hash.
         let parameters = |text: &str| phc::PasswordHash::new(text).unwrap().params.to_string();
         assert_eq!(
             parameters(DUMMY_HASH),
             parameters(&hash.0),
-            "unknown users take the same time"
+            "verification should take just as long for unknown users"
         );
     }
 }

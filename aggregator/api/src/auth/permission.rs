@@ -1,34 +1,36 @@
-//! Permissions, and the roles that have them.
+//! Permissions and the roles that grant them.
 
 use tiercel_tls::ClientRole;
 
-/// What a route requires. Everything except `Public` and `Read` is in the audit log.
+/// The permission that a route requires. Everything except `Public` and `Read` is recorded in the
+/// audit log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, strum::IntoStaticStr)]
 #[strum(serialize_all = "snake_case")]
 pub(crate) enum Permission {
-    /// The route needs no authentication, as for a login.
+    /// No authentication required, for example to log in.
     Public,
     /// Read alerts, agents, receivers, the cluster and the audit log.
     Read,
-    /// Change one's own password, and create and revoke one's own tokens.
+    /// Change your own password, and create and revoke your own tokens.
     ManageOwnAccount,
     /// Create and expire silences.
     Silence,
-    /// Decide about incidents, and comment on them.
+    /// Triage and comment on incidents.
     Acknowledge,
-    /// Search the journals of all agents.
+    /// Search all agents' journals.
     SearchActivity,
-    /// Kill, pause, isolate and collect as far as a node permits that, undo it, and suspend response.
+    /// Run the response actions that a node allows (kill, pause, isolate and collect), undo them,
+    /// and suspend them.
     Respond,
-    /// Add alerts, as agents do.
+    /// Submit alerts, like an agent.
     AddAlerts,
     /// Resend or discard dead letters, and test receivers.
     ManageNotifications,
     /// Add, change and remove users, and revoke their tokens.
     ManageUsers,
-    /// Remove agents, create the tokens with which hosts join, and resume response.
+    /// Remove agents, create join tokens, and resume response actions.
     ManageAgents,
-    /// Add, change and remove members, and choose the leader.
+    /// Add, change and remove members, and transfer leadership.
     ManageMembers,
     /// Revoke the certificates of agents, clients and former members.
     RevokeCertificates,
@@ -38,12 +40,12 @@ pub(crate) enum Permission {
     ManageRules,
     /// Download the replicated state, and write snapshots.
     Backup,
-    /// Enable what a new version adds, which excludes older versions.
+    /// Enable a new version's features, which locks out older versions.
     FinalizeUpgrade,
 }
 
-/// The permissions that each role has in addition to the permissions of the role before it.
-const ADDED: [(ClientRole, &[Permission]); 4] = [
+/// Each role also inherits the permissions of the roles listed before it.
+const ROLE_PERMISSIONS: [(ClientRole, &[Permission]); 4] = [
     (
         ClientRole::Viewer,
         &[
@@ -80,16 +82,21 @@ const ADDED: [(ClientRole, &[Permission]); 4] = [
 
 impl Permission {
     pub(crate) fn all() -> impl Iterator<Item = Self> {
-        ADDED.iter().flat_map(|(_, added)| *added).copied()
+        ROLE_PERMISSIONS
+            .iter()
+            .flat_map(|(_, permissions)| *permissions)
+            .copied()
     }
 
     /// Returns the lowest role that has this permission.
     pub(crate) fn role(self) -> ClientRole {
-        let role = ADDED.iter().find(|(_, added)| added.contains(&self));
+        let role = ROLE_PERMISSIONS
+            .iter()
+            .find(|(_, permissions)| permissions.contains(&self));
         role.map_or(ClientRole::Admin, |(role, _)| *role)
     }
 
-    /// Returns the name for errors and for the web UI.
+    /// Returns the name used in error messages and the web UI.
     pub(crate) fn name(self) -> &'static str {
         self.into()
     }

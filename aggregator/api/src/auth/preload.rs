@@ -22,8 +22,8 @@ pub async fn preload_agent_token(api: Api) {
     api.view.read(&mut |state| {
         if state.agent_tokens().all(|(_, token)| token.hash != hash) {
             warn!(
-                "the token in `agent_ca.token_file` was revoked or replaced, and admits no agents; \
-                 write a new token to the file and restart, or remove the key"
+                "the token in `agent_ca.token_file` was revoked or replaced and can no longer \
+                 enroll agents; write a new token to the file and restart, or remove the setting"
             );
         }
     });
@@ -37,16 +37,16 @@ pub(crate) async fn ensure_preloaded(api: &Api) -> Result<(), ApiError> {
     };
     let mut is_known = false;
     api.view
-        .read(&mut |state| is_known = state.knows_agent_token(&hash));
+        .read(&mut |state| is_known = state.is_known_agent_token(&hash));
     if is_known {
         return Ok(());
     }
 
-    let author = Author::new(AuthorKind::Member, &*api.node_name);
+    let author = Author::new(AuthorKind::Member, &*api.member_name);
     let action = UserAction::ChangeAgentToken(AgentTokenChange::Preload { hash });
     match api.view.apply_user_action(author, action).await? {
         Ok(()) => info!("preloaded the token in `agent_ca.token_file`"),
-        // Another member was faster.
+        // Another member won the race.
         Err(UserActionError::Exists) => {}
         Err(error) => warn!(%error, "failed to preload the token in `agent_ca.token_file`"),
     }

@@ -1,4 +1,4 @@
-//! Reverse proxies whose headers are trusted.
+//! Trusted reverse proxies.
 
 use std::net::IpAddr;
 
@@ -18,7 +18,7 @@ impl Proxies {
             .any(|network| network.contains(&address.to_canonical()))
     }
 
-    pub(super) fn admits(&self, peer: IpAddr) -> bool {
+    pub(super) fn allows(&self, peer: IpAddr) -> bool {
         self.0.addresses.is_empty() || self.contains(peer)
     }
 
@@ -27,14 +27,14 @@ impl Proxies {
             return peer;
         }
 
-        // Each proxy appends the address of its client, so the list is read from the end. The
-        // client can forge everything before the last address that is not a trusted proxy.
-        let texts = headers
+        // Each proxy appends its client's address, so scan from right to left. Anything to the left
+        // of the first untrusted address could be spoofed.
+        let values = headers
             .get_all(FORWARDED_FOR)
             .iter()
             .filter_map(|value| value.to_str().ok());
-        let texts: Vec<&str> = texts.flat_map(|text| text.split(',')).collect();
-        let mut addresses = texts
+        let hops: Vec<&str> = values.flat_map(|text| text.split(',')).collect();
+        let mut addresses = hops
             .iter()
             .rev()
             .map_while(|text| text.trim().parse::<IpAddr>().ok());
@@ -43,14 +43,14 @@ impl Proxies {
             .unwrap_or(peer)
     }
 
-    /// Returns the user that a proxy has authenticated.
+    /// Returns the user authenticated by a trusted proxy, if any.
     pub(super) fn user<'a>(&self, peer: IpAddr, headers: &'a HeaderMap) -> Option<&'a str> {
         let header = self.0.user_header.as_deref()?;
         if !self.contains(peer) {
             return None;
         }
 
-        // The proxy's header is the last one. The client may have sent one of the same name.
+        // Use the last value, which the proxy added. Earlier values may come from the client.
         headers.get_all(header).iter().next_back()?.to_str().ok()
     }
 }
@@ -62,7 +62,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_headers_of_configured_proxies_count() {
+    fn trusts_headers_only_from_configured_proxies() {
         let network = |text: &str| text.parse().unwrap();
         let addresses = vec![network("10.0.0.0/24"), network("192.0.2.1/32")];
         let proxy = Proxies(ApiProxy {
@@ -70,7 +70,7 @@ mod tests {
             user_header: Some("x-forwarded-user".to_owned()),
         });
 
-        // Proxies append their values, so the first values may be forged by the client.
+        // Proxies append their values, so the client can spoof the earlier ones.
         let mut headers = HeaderMap::new();
         for (name, value) in [
             (
@@ -87,13 +87,13 @@ mod tests {
         }
         let peer = |text: &str| text.parse::<IpAddr>().unwrap();
 
-        // Behind a configured proxy, the client is the last address that is not such a proxy.
+        // Behind a trusted proxy, the client is the rightmost untrusted address.
         assert_eq!(
             proxy.client_address(peer("10.0.0.7"), &headers).to_string(),
             "198.51.100.7"
         );
 
-        // Any other peer is itself the client, whatever its headers say.
+        // Headers from any other peer are ignored.
         assert_eq!(
             proxy
                 .client_address(peer("198.51.100.8"), &headers)
@@ -101,8 +101,8 @@ mod tests {
             "198.51.100.8"
         );
 
-        // Only a configured proxy can name the user, also with its address in the IPv6 form.
-        // The last value of the header counts, because the proxy has added that one.
+        // Only a trusted proxy can set the user, and the last header value wins. IPv4-mapped
+        // addresses are recognized.
         assert_eq!(proxy.user(peer("::ffff:192.0.2.1"), &headers), Some("ada"));
         assert_eq!(proxy.user(peer("192.0.2.2"), &headers), None);
     }

@@ -1,4 +1,4 @@
-//! Secrets of sessions, tokens and one-time links: `USER.RANDOM`.
+//! Secrets for sessions, tokens and one-time links, in the format `USER.RANDOM`.
 
 use axum::http::header::{COOKIE, HeaderMap};
 use ring::digest;
@@ -6,42 +6,43 @@ use tiercel_alert::Text;
 use tiercel_rest::Secret;
 use tiercel_state::SecretHash;
 
-/// Cookie with the secret of a session. The prefix makes browsers accept it only over TLS and only
-/// from this host.
+/// The `__Host-` prefix makes browsers accept the cookie only over TLS and only from this host.
 const SESSION_COOKIE: &str = "__Host-tiercel-session";
 
-/// Limit for names of users and tokens.
+/// Maximum length of a username or token name.
 const NAME_BYTES_MAX: usize = 64;
 
-/// Returns whether a user or a token can have this name. Names become part of secrets and URLs.
-pub(crate) fn is_name(text: &str) -> bool {
-    let is_permitted = |byte: u8| byte.is_ascii_alphanumeric() || b"._-+@".contains(&byte);
-    (1..=NAME_BYTES_MAX).contains(&text.len()) && text.bytes().all(is_permitted)
+/// Returns whether `text` is a valid username or token name. Names are embedded in secrets and
+/// URLs.
+pub(crate) fn is_valid_name(text: &str) -> bool {
+    let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"._-+@".contains(&byte);
+    (1..=NAME_BYTES_MAX).contains(&text.len()) && text.bytes().all(is_allowed)
 }
 
-/// Returns the name for a new single sign-on account, such as `ada~5f0c2b1e`. [`is_name`] rejects
-/// the `~`, so the name cannot collide with a user who logs in with a password or through a proxy.
+/// Generates a name for a new single sign-on account, such as `ada~5f0c2b1e`. [`is_valid_name`]
+/// rejects `~`, so the name can't collide with a user who logs in with a password or through a
+/// proxy.
 pub(crate) fn new_oidc_name(name: &str) -> Text {
-    let is_permitted = |next: &char| is_name(next.encode_utf8(&mut [0; 4]));
-    let start: String = name
+    let is_allowed = |character: &char| is_valid_name(character.encode_utf8(&mut [0; 4]));
+    let prefix: String = name
         .chars()
-        .filter(is_permitted)
+        .filter(is_allowed)
         .take(NAME_BYTES_MAX)
         .collect();
 
-    // The name must not begin with `~`, which a shell would expand.
-    let start = if start.is_empty() { "user" } else { &start };
-    format!("{start}~{:08x}", rand::random::<u32>()).into()
+    // The name must not start with `~`, which a shell would expand.
+    let prefix = if prefix.is_empty() { "user" } else { &prefix };
+    format!("{prefix}~{:08x}", rand::random::<u32>()).into()
 }
 
-/// Creates a secret of a user. Only its hash is stored.
+/// Generates a secret for `user`. Only its hash is stored.
 pub(crate) fn new_secret(user: &str) -> (Secret, SecretHash) {
     let secret = format!("{user}.{:032x}", rand::random::<u128>());
     let hash = sha256(&secret);
     (Secret(secret), hash)
 }
 
-/// Returns the user and the hash of a secret.
+/// Returns a secret's username and hash.
 pub(crate) fn parse_secret(text: &str) -> Option<(Text, SecretHash)> {
     let (user, _) = text.rsplit_once('.')?;
     Some((user.into(), sha256(text)))
@@ -61,17 +62,17 @@ pub(crate) fn cookie<'a>(headers: &'a HeaderMap, name: &str) -> Option<&'a str> 
         .flat_map(|text| text.split(';'));
     cookies
         .filter_map(|cookie| cookie.trim().split_once('='))
-        .find(|(known, _)| *known == name)
+        .find(|(key, _)| *key == name)
         .map(|(_, value)| value)
 }
 
-/// Returns the secret of the session.
+/// Returns the session secret.
 pub(super) fn session_cookie(headers: &HeaderMap) -> Option<&str> {
     cookie(headers, SESSION_COOKIE)
 }
 
-/// Returns the header that sets the cookie of a session, or removes it. Scripts cannot read the
-/// cookie, and requests of other sites do not contain it.
+/// Returns a `Set-Cookie` value that sets the session cookie, or clears it if `secret` is `None`.
+/// The cookie is hidden from scripts and isn't sent with cross-site requests.
 pub(crate) fn set_session_cookie(secret: Option<&Secret>) -> String {
     match secret {
         Some(Secret(secret)) => {

@@ -6,23 +6,21 @@ use ring::{hmac, rand};
 use tiercel_aggregator_config::ApiToken;
 use tiercel_tls::ClientRole;
 
-/// Shorter tokens could be guessed: the number of attempts is not limited.
+/// Attempts aren't rate-limited, so shorter tokens could be brute-forced.
 const TOKEN_BYTES_MIN: usize = 16;
 
-/// Reason why a token file is invalid.
+/// An error loading a token file.
 #[derive(Debug, thiserror::Error)]
 pub enum TokenError {
-    /// The file cannot be read.
     #[error("failed to read token file {}", path.display())]
     Read {
         path: PathBuf,
         #[source]
         source: std::io::Error,
     },
-    /// The token is too short.
     #[error(
-        "invalid token file {}: the token has {length} bytes, expected at least \
-         {TOKEN_BYTES_MIN}; create one with: openssl rand -hex 32",
+        "invalid token file {}: the token is {length} bytes long, expected at least \
+         {TOKEN_BYTES_MIN}; generate one with: openssl rand -hex 32",
         path.display()
     )]
     TooShort { path: PathBuf, length: usize },
@@ -42,7 +40,7 @@ pub(super) fn read_join_token_file(path: &Path) -> Result<String, TokenError> {
     Ok(token)
 }
 
-/// Reads a token without the white space around it, and checks its length.
+/// Reads a token, trims surrounding whitespace and checks the length.
 fn read_token_file(path: &Path) -> Result<String, TokenError> {
     let text = std::fs::read_to_string(path).map_err(|source| TokenError::Read {
         path: path.to_owned(),
@@ -62,32 +60,31 @@ fn read_token_file(path: &Path) -> Result<String, TokenError> {
 /// A bearer token that can be compared but not read.
 #[derive(Debug, Clone)]
 pub struct Token {
-    /// Name in the audit log.
+    /// The name recorded in the audit log.
     pub(super) name: String,
-    /// Determines the permissions.
     pub(super) role: ClientRole,
-    /// Random for each process, so that the time of a comparison reveals nothing about the token.
+    /// Randomly generated in each process, so comparison timing reveals nothing about the token.
     key: hmac::Key,
     tag: hmac::Tag,
 }
 
 impl Token {
-    /// Reads a token from its file. Leading and trailing white space is not part of the token.
+    /// Reads a token from its file, ignoring leading and trailing whitespace.
     pub fn read(token: &ApiToken) -> Result<Self, TokenError> {
         let text = read_token_file(&token.token_file)?;
         Ok(Self::new(&token.name, token.role, &text))
     }
 
-    /// Returns a token that nobody knows, in place of one that could not be read.
-    pub fn unknown() -> Self {
+    /// Returns an unguessable placeholder for a token that failed to load.
+    pub fn random() -> Self {
         let secret = format!("{:032x}", ::rand::random::<u128>());
         Self::new("", ClientRole::Viewer, &secret)
     }
 
     pub(crate) fn new(name: &str, role: ClientRole, token: &str) -> Self {
         let random = rand::SystemRandom::new();
-        let key =
-            hmac::Key::generate(hmac::HMAC_SHA256, &random).expect("the system has randomness");
+        let key = hmac::Key::generate(hmac::HMAC_SHA256, &random)
+            .expect("the system RNG should be available");
         let tag = hmac::sign(&key, token.as_bytes());
         Self {
             name: name.to_owned(),
@@ -121,7 +118,7 @@ mod tests {
     }
 
     #[test]
-    fn only_the_whole_token_matches() {
+    fn requires_exact_match() {
         let token = Token::new("ci", ClientRole::Viewer, "0123456789abcdef");
         assert!(token.matches("0123456789abcdef"));
         assert!(!token.matches("0123456789abcde"));

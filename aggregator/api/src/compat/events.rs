@@ -1,4 +1,4 @@
-//! `/api/v1/events`: the API of falcosidekick-ui, for its clients.
+//! `/api/v1/events`: a falcosidekick-ui-compatible API.
 
 use std::sync::Arc;
 
@@ -15,26 +15,25 @@ use uuid::Uuid;
 use crate::auth::Principal;
 use crate::resources::alerts::alert_json;
 use crate::resources::search;
-use crate::server::endpoint::Text;
+use crate::server::endpoint::RawJson;
 use crate::server::extract::{Json, Path, UrlQuery};
 use crate::server::query;
 use crate::{Api, ApiError};
 
 /// Default number of events per page.
 const LIMIT_DEFAULT: usize = 100;
-/// Limit for the events up to the end of a page, because all pages before it are read too.
+/// Maximum value of `page * limit`. Serving a page requires reading all the pages before it.
 const EVENTS_MAX: usize = 10_000;
-/// Limit for the values of a field in a response.
+/// Maximum number of distinct field values in a response.
 const VALUES_MAX: usize = 10_000;
 
-/// An event as falcosidekick posts it. The list of outputs in the same request is ignored.
+/// An event posted by falcosidekick. The request's list of outputs is ignored.
 #[derive(Debug, Deserialize)]
 pub(crate) struct NewEvent {
     event: Value,
 }
 
-/// The filters of all searches. Each of the first five filters can have several values, separated
-/// by commas.
+/// Filters common to all searches. The first five accept comma-separated lists.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
 pub(crate) struct Filters {
@@ -43,7 +42,7 @@ pub(crate) struct Filters {
     source: String,
     hostname: String,
     tags: String,
-    /// Words that the event contains.
+    /// Words that the event must contain.
     filter: String,
     since: String,
     page: Option<usize>,
@@ -51,7 +50,7 @@ pub(crate) struct Filters {
 }
 
 impl Filters {
-    /// Translates the filters for our search.
+    /// Converts the filters to a history query.
     fn query(&self, api: &Api, principal: &Principal) -> Result<Query, ApiError> {
         let fields = [
             ("priority", &self.priority),
@@ -69,7 +68,7 @@ impl Filters {
         }
         terms.extend(self.filter.split_whitespace().map(quote));
 
-        // falcosidekick-ui writes a week as `W`.
+        // falcosidekick-ui uses `W` for weeks.
         let parameters = [
             ("condition", terms.join(" and ")),
             ("since", self.since.replace('W', "w")),
@@ -83,12 +82,12 @@ impl Filters {
 pub(crate) async fn add(
     State(api): State<Arc<Api>>,
     principal: Principal,
-    Json(added): Json<NewEvent>,
+    Json(body): Json<NewEvent>,
 ) -> Result<Json<Value>, ApiError> {
     let invalid = |error: &dyn std::fmt::Display| {
-        ApiError::parameter("event", error, "an alert as Falco writes it")
+        ApiError::parameter("event", error, "expected an alert in Falco's JSON format")
     };
-    let mut alert = Alert::from_falco_value(&added.event).map_err(|error| invalid(&error))?;
+    let mut alert = Alert::from_falco_value(&body.event).map_err(|error| invalid(&error))?;
     if alert.time == Timestamp(0) {
         alert.time = Timestamp(wall_clock().0.saturating_mul(1_000_000));
     }
@@ -117,7 +116,7 @@ pub(crate) async fn count(
     Ok(Json(json!({"statistics": {"all": facets.alerts}})))
 }
 
-/// Counts events by the values of a field.
+/// Counts events, grouped by a field.
 pub(crate) async fn count_by(
     State(api): State<Arc<Api>>,
     principal: Principal,
@@ -127,61 +126,65 @@ pub(crate) async fn count_by(
     if !["priority", "rule", "source", "tags", "hostname"].contains(&field.as_str()) {
         return Err(ApiError::parameter(
             "field",
-            "unknown",
-            "priority, rule, source, tags or hostname",
+            "unknown field",
+            "use priority, rule, source, tags or hostname",
         ));
     }
 
-    let counted = facets(&api, filters.query(&api, &principal)?, Some(field)).await?;
-    let values = counted.facets.into_iter().flat_map(|facet| facet.values);
+    let counts = facets(&api, filters.query(&api, &principal)?, Some(field)).await?;
+    let values = counts.facets.into_iter().flat_map(|facet| facet.values);
     let results: serde_json::Map<String, Value> = values
-        .map(|counted| (counted.value, counted.alerts.into()))
+        .map(|count| (count.value, count.alerts.into()))
         .collect();
-    let statistics = json!({"distincts": results.len(), "all": counted.alerts});
+    let statistics = json!({"distincts": results.len(), "all": counts.alerts});
     Ok(Json(json!({"statistics": statistics, "results": results})))
 }
 
-/// Returns one page of events, the latest first.
+/// Returns a page of events, newest first.
 pub(crate) async fn search(
     State(api): State<Arc<Api>>,
     principal: Principal,
     UrlQuery(filters): UrlQuery<Filters>,
-) -> Result<Text<Value>, ApiError> {
+) -> Result<RawJson<Value>, ApiError> {
     let query = filters.query(&api, &principal)?;
     let page = filters.page.unwrap_or(1).max(1);
     let limit = filters.limit.unwrap_or(LIMIT_DEFAULT).max(1);
 
-    // `end` is the number of events up to the end of the requested page. Pages are numbered from 1.
+    // Pages are numbered from 1.
     let end = Some(page.saturating_mul(limit)).filter(|end| *end <= EVENTS_MAX);
     let end = end.ok_or_else(|| {
         ApiError::parameter(
             "page",
-            format!("ends after {EVENTS_MAX} events"),
+            format!("cannot page beyond {EVENTS_MAX} events"),
             "use GET /api/v1/alerts/export",
         )
     })?;
 
-    // Without a field to count, `facets` only counts the matching alerts.
     let total = facets(&api, query.clone(), None).await?.alerts;
 
-    // The history has no page numbers, so the earlier pages are read too, and then skipped.
+    // The history doesn't support offsets, so read the earlier pages too and skip them.
     let query = Query {
         limit: end,
         ..query
     };
     let found = search::run(&api, query, |history, query| history.query(query)).await?;
 
-    let events: Vec<String> = found.alerts.iter().skip(end - limit).map(event).collect();
+    let events: Vec<String> = found
+        .alerts
+        .iter()
+        .skip(end - limit)
+        .map(event_json)
+        .collect();
     let statistics = json!({"returned": events.len(), "all": total});
     let body = format!(
         "{{\"results\":[{}],\"statistics\":{statistics}}}",
         events.join(",")
     );
-    Ok(Text::new(body))
+    Ok(RawJson::new(body))
 }
 
-/// Returns an alert as JSON, with the UUID that the clients of falcosidekick-ui expect.
-fn event(alert: &tiercel_history::HistoryAlert) -> String {
+/// Serializes an alert as JSON, adding the UUID that falcosidekick-ui clients expect.
+fn event_json(alert: &tiercel_history::HistoryAlert) -> String {
     let id = Uuid::new_v5(&Uuid::nil(), alert.alert_id.to_string().as_bytes());
     format!("{{\"uuid\":\"{id}\",{}", &alert_json(alert)[1..])
 }
@@ -191,13 +194,13 @@ async fn facets(
     query: Query,
     field: Option<String>,
 ) -> Result<tiercel_rest::Facets, ApiError> {
-    let wanted = FacetQuery {
+    let facet_query = FacetQuery {
         fields: field.into_iter().collect(),
         top: VALUES_MAX,
         ..FacetQuery::default()
     };
     search::run(api, query, move |history, query| {
-        history.facets(query, &wanted)
+        history.facets(query, &facet_query)
     })
     .await
 }

@@ -1,4 +1,4 @@
-//! Handlers for the APIs of other programs: falcosidekick-ui, Alertmanager and PagerDuty.
+//! Compatibility endpoints for falcosidekick-ui, Alertmanager and PagerDuty.
 
 pub(crate) mod events;
 pub(crate) mod pagerduty;

@@ -1,5 +1,5 @@
-//! `/api/v1/receivers/{name}/incidents`: PagerDuty reports which incidents people have acknowledged
-//! or resolved there (https://developer.pagerduty.com/docs/webhooks-overview).
+//! `/api/v1/receivers/{name}/incidents`: the webhook that PagerDuty calls when a user acknowledges
+//! or resolves an incident (https://developer.pagerduty.com/docs/webhooks-overview).
 
 use std::sync::Arc;
 
@@ -18,16 +18,15 @@ use crate::server::body::bounded_text;
 use crate::server::extract::{Json, Path, RawBody};
 use crate::{Api, ApiError};
 
-/// Signatures of the body such as `v1=0a1b...`, one for each secret in use, separated by commas.
-const SIGNATURE: &str = "x-pagerduty-signature";
+/// Contains comma-separated body signatures such as `v1=0a1b...`, one per active secret.
+const SIGNATURE_HEADER: &str = "x-pagerduty-signature";
 
-/// The note of the acknowledgement that takes the place of a resolution.
-const UNSEEN_NOTE: &str =
-    "resolved in PagerDuty, which had not been told about the newest findings";
+/// The note added when a resolution is downgraded to an acknowledgment.
+const UNSEEN_NOTE: &str = "resolved in PagerDuty before the latest findings were sent there";
 
-/// Acknowledges or resolves the incidents of a message, as far as PagerDuty was told about them.
-/// All other events are ignored.
-pub(crate) async fn report(
+/// Acknowledges or resolves the incidents behind a PagerDuty incident, up to the revisions that
+/// were sent to PagerDuty. Ignores all other event types.
+pub(crate) async fn handle_webhook(
     State(api): State<Arc<Api>>,
     Path(receiver): Path<String>,
     request: Parts,
@@ -39,32 +38,31 @@ pub(crate) async fn report(
         .get(&receiver)
         .and_then(|receiver| receiver.webhook_key());
     let key = key.ok_or_else(|| ApiError::NotFound {
-        message: format!("no receiver `{receiver}` with `webhook_secret_file`"),
-        hint: "`tiercelctl receiver list` shows the receivers",
+        message: format!("receiver `{receiver}` does not exist or has no `webhook_secret_file`"),
+        hint: "run `tiercelctl receiver list` to list receivers",
     })?;
 
-    // The route needs no login. Instead, PagerDuty signs the body with the key of the receiver.
+    // This route is public. PagerDuty authenticates by signing the body with the receiver's key.
     let signatures = request
         .headers
-        .get(SIGNATURE)
+        .get(SIGNATURE_HEADER)
         .and_then(|value| value.to_str().ok())
         .unwrap_or_default();
-    if !is_signed(key, signatures, &body) {
+    if !has_valid_signature(key, signatures, &body) {
         return Err(ApiError::Forbidden {
-            message: "the signature is wrong".to_owned(),
-            hint: "`webhook_secret_file` must contain the secret of the webhook subscription"
-                .to_owned(),
+            message: "invalid signature".to_owned(),
+            hint: "`webhook_secret_file` must contain the webhook subscription's secret".to_owned(),
         });
     }
 
     let event: Value = serde_json::from_slice(&body).unwrap_or_default();
-    let text = |pointer| {
+    let string_at = |pointer| {
         event
             .pointer(pointer)
             .and_then(Value::as_str)
             .unwrap_or_default()
     };
-    let decision = match text("/event/event_type") {
+    let decision = match string_at("/event/event_type") {
         "incident.acknowledged" => Decision::Acknowledge,
         // PagerDuty has no classifications. A true positive is the safe choice, because it does not
         // mark the activity as expected.
@@ -72,26 +70,26 @@ pub(crate) async fn report(
         _ => return Ok(Json(rest::Empty {})),
     };
 
-    // Only decisions of people count. Other events come from services, such as Tiercel itself.
-    if text("/event/agent/type") != "user_reference" {
+    // Ignore events triggered by services, including Tiercel itself.
+    if string_at("/event/agent/type") != "user_reference" {
         return Ok(Json(rest::Empty {}));
     }
     let author = Author::new(
         AuthorKind::PagerDuty,
-        bounded_text("agent", text("/event/agent/summary").to_owned())?,
+        bounded_text("agent", string_at("/event/agent/summary").to_owned())?,
     );
 
-    let incidents = unresolved_incidents(&api, &receiver, text("/event/data/incident_key"));
+    let incidents = unresolved_incidents(&api, &receiver, string_at("/event/data/incident_key"));
     if !incidents.is_empty() {
         decide(&api, author, incidents, decision).await?;
     }
     Ok(Json(rest::Empty {}))
 }
 
-/// Returns the incidents of the message with this key, at the revisions that the receiver was told.
-/// Resolved incidents are left out, so that PagerDuty does not replace the verdict of a person.
+/// Returns the incidents in the message identified by `incident_key`, at the revisions sent to the
+/// receiver. Skips resolved incidents so that PagerDuty doesn't overwrite a user's classification.
 fn unresolved_incidents(api: &Api, receiver: &str, incident_key: &str) -> Vec<SeenIncident> {
-    // The service in PagerDuty can also have incidents from other programs.
+    // The PagerDuty service may also have incidents from other sources.
     let Ok(key) = incident_key.parse() else {
         return Vec::new();
     };
@@ -108,18 +106,18 @@ fn unresolved_incidents(api: &Api, receiver: &str, incident_key: &str) -> Vec<Se
     });
 
     if !is_known {
-        // This is only logged: an error response would make PagerDuty disable the subscription.
+        // Just log it. An error response would cause PagerDuty to disable the subscription.
         tracing::warn!(
             receiver,
             incident_key,
-            "message is too old, its incidents are not changed"
+            "message is too old; leaving its incidents unchanged"
         );
     }
     incidents
 }
 
-/// Applies the decision. A resolution becomes an acknowledgement if an incident has findings that
-/// the person could not see in PagerDuty.
+/// Applies the decision. Downgrades a resolution to an acknowledgment if an incident has findings
+/// that weren't visible in PagerDuty.
 async fn decide(
     api: &Api,
     author: Author,
@@ -141,14 +139,14 @@ async fn decide(
         result = api.view.apply_user_action(author, acknowledge).await?;
     }
 
-    // The incidents may have been removed meanwhile.
-    if result == Err(UserActionError::Unknown) {
+    // The incidents may have been removed in the meantime.
+    if result == Err(UserActionError::NotFound) {
         return Ok(());
     }
     Ok(result?)
 }
 
-fn is_signed(key: &hmac::Key, signatures: &str, body: &[u8]) -> bool {
+fn has_valid_signature(key: &hmac::Key, signatures: &str, body: &[u8]) -> bool {
     let mut signatures = signatures
         .split(',')
         .filter_map(|signature| hex::decode(signature.trim().strip_prefix("v1=")?).ok());

@@ -1,5 +1,5 @@
-//! `/api/v2/silences` as in Alertmanager, for its tools, and a preview of the alerts that a silence
-//! matches.
+//! The Alertmanager-compatible `/api/v2/silences` API, plus a preview of the alerts that a silence
+//! would match.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -29,13 +29,13 @@ use crate::server::extract::{Json, Path, UrlQuery};
 use crate::server::query;
 use crate::{Api, ApiError};
 
-/// Limit for the matchers of a silence.
+/// Maximum number of matchers per silence.
 const MATCHERS_MAX: usize = 32;
-/// Limit for the rules, resources and incidents in a preview.
+/// Maximum number of rules, resources and incidents listed in a preview.
 const PREVIEW_TOP_MAX: usize = 10;
-/// Limit for the rules and the receivers that a preview counts.
+/// Maximum number of rules and receivers counted in a preview.
 const PREVIEW_VALUES_MAX: usize = 100_000;
-/// The fields from which the resource of an alert is derived.
+/// The fields that determine an alert's resource.
 const RESOURCE_FIELDS: [&str; 10] = [
     "hostname",
     "k8s.ns.name",
@@ -48,12 +48,12 @@ const RESOURCE_FIELDS: [&str; 10] = [
     "container.image.repository",
     "container.id",
 ];
-/// The number of steps in the histogram of a preview: 96 steps of 15 minutes for 24 hours, and one
-/// more because the period begins and ends in the middle of a step.
-const PREVIEW_STEPS: u64 = 97;
+/// Number of buckets in the preview histogram: 24 hours in 15-minute steps, plus one because the
+/// period isn't aligned to a bucket boundary.
+const PREVIEW_BUCKETS: u64 = 97;
 
-/// A silence as a client writes it. `createdBy`, which Alertmanager's clients send, is ignored: the
-/// author is the sender.
+/// A silence submitted by a client. Alertmanager clients also send `createdBy`, which is ignored
+/// because the author is always the caller.
 #[derive(Debug, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct PostableSilence {
@@ -68,7 +68,7 @@ pub(crate) struct PostableSilence {
     recurrence: Option<rest::Recurrence>,
 }
 
-/// A matcher: text as in the configuration, or the four parts that Alertmanager's clients send.
+/// A matcher, either as a string in configuration syntax or in Alertmanager's structured form.
 #[derive(Debug, Deserialize)]
 #[serde(untagged)]
 enum PostableMatcher {
@@ -79,16 +79,16 @@ enum PostableMatcher {
         value: String,
         #[serde(default)]
         is_regex: bool,
-        #[serde(default = "yes")]
+        #[serde(default = "default_true")]
         is_equal: bool,
     },
 }
 
-fn yes() -> bool {
+fn default_true() -> bool {
     true
 }
 
-/// Query parameters of a new silence.
+/// Query parameters for creating a silence.
 #[derive(Debug, Deserialize)]
 pub(crate) struct SetParameters {
     /// Accept matchers that match nearly all alerts.
@@ -96,7 +96,7 @@ pub(crate) struct SetParameters {
     force: bool,
 }
 
-/// Lists silences: active ones first, sorted by their end.
+/// Lists silences, active ones first, sorted by end time.
 pub(crate) async fn list(
     State(api): State<Arc<Api>>,
     UrlQuery(pairs): UrlQuery<Vec<(String, String)>>,
@@ -111,17 +111,17 @@ pub(crate) async fn list(
 
     let now = api.view.now();
     let mut silences = silences(&api);
-    silences.retain(|silence| filters.iter().all(|filter| has(silence, filter)));
-    silences.sort_by_key(|silence| (position(silence.state(now)), silence.ends_at, silence.id));
+    silences.retain(|silence| filters.iter().all(|filter| matches_filter(silence, filter)));
+    silences.sort_by_key(|silence| (sort_rank(silence.state(now)), silence.ends_at, silence.id));
 
-    let described: Vec<_> = silences
+    let response: Vec<_> = silences
         .iter()
         .map(|silence| describe(silence, now))
         .collect();
-    Ok(Json(described))
+    Ok(Json(response))
 }
 
-/// Shows one silence.
+/// Returns a silence.
 pub(crate) async fn show(
     State(api): State<Arc<Api>>,
     Path(id): Path<String>,
@@ -139,30 +139,27 @@ pub(crate) async fn set(
     UrlQuery(parameters): UrlQuery<SetParameters>,
     posted: Result<Json<PostableSilence>, ApiError>,
 ) -> Result<impl IntoResponse, PlainError> {
-    // The error of an invalid body is returned from here, so that it has Alertmanager's format.
+    // Handle an invalid body here so that the error uses Alertmanager's format.
     let Json(posted) = posted?;
     if posted.id.is_some() {
-        // The silence may have been created through another node.
+        // The silence may have been created on another member.
         Consistency::default().wait(&api).await?;
     }
 
-    // A request with an ID updates that silence. `check` converts the request to a silence with a
-    // new ID.
-    let replaced = posted.id.map(|id| find(&api, id));
-    let mut silence = posted.check(parameters.force)?;
+    let existing = posted.id.map(|id| find(&api, id));
+    let mut silence = posted.into_silence(parameters.force)?;
     let now = api.view.now();
 
-    // A silence is updated in place only if its matchers stay the same, because its count of
-    // matched alerts would otherwise be wrong. With other matchers, the old silence expires and a
-    // new one is created.
+    // Changing the matchers would invalidate the silence's match count, so in that case create a
+    // new silence and expire the old one instead of updating in place.
     let mut outdated = None;
-    if let Some(replaced) = replaced.transpose()?
-        && replaced.state(now) != SilenceState::Expired
+    if let Some(existing) = existing.transpose()?
+        && existing.state(now) != SilenceState::Expired
     {
-        if replaced.matchers == silence.matchers {
-            silence.id = replaced.id;
+        if existing.matchers == silence.matchers {
+            silence.id = existing.id;
         } else {
-            outdated = Some(replaced.id);
+            outdated = Some(existing.id);
         }
     }
 
@@ -188,7 +185,7 @@ pub(crate) async fn set(
 }
 
 /// Expires a silence.
-pub(crate) async fn end(
+pub(crate) async fn expire(
     State(api): State<Arc<Api>>,
     principal: Principal,
     Path(id): Path<String>,
@@ -199,8 +196,8 @@ pub(crate) async fn end(
     Ok(Json(rest::Empty {}))
 }
 
-/// Shows what a silence with these matchers would match: the alerts in the history, and the open
-/// incidents that have such an alert.
+/// Previews a silence: reports the alerts in the history that it would match, and the open
+/// incidents that contain them.
 pub(crate) async fn preview(
     State(api): State<Arc<Api>>,
     principal: Principal,
@@ -211,31 +208,30 @@ pub(crate) async fn preview(
     let query = query::parse(pairs, &[], now, principal.scope()?)?;
     let warnings = query::warnings(&matchers);
 
-    // Matchers are selective unless they match nearly all alerts.
-    let selective = Matchers::new(matchers).are_selective();
+    let selective = Matchers::new(matchers).is_selective();
 
     let is_open = |incident: &Incident| incident.status == IncidentStatus::Open;
     let mut open = incidents::find(&api, &principal, &query, is_open).await?;
     incidents::sort_by_urgency(&mut open.incidents);
 
-    // The field `notified` has the receivers that got an alert.
-    let until = search::end(&api, &query, now);
-    let wanted = FacetQuery {
+    // The `notified` field lists the receivers that an alert was sent to.
+    let until = search::end_time(&api, &query, now);
+    let facet_query = FacetQuery {
         fields: ["rule", "outcome", "notified"].map(str::to_owned).into(),
         top: PREVIEW_VALUES_MAX,
         ..FacetQuery::default()
     };
     let with_baseline = false;
-    let counted = search::run_in(&api, api.history.backend(), query, move |history, query| {
+    let results = search::run_in(&api, api.history.backend(), query, move |history, query| {
         Ok((
-            history.facets(query, &wanted)?,
-            history.histogram(query, until, PREVIEW_STEPS, with_baseline)?,
+            history.facets(query, &facet_query)?,
+            history.histogram(query, until, PREVIEW_BUCKETS, with_baseline)?,
             history.variants(query, &RESOURCE_FIELDS)?,
         ))
     });
-    let (facets, histogram, (places, are_places_complete)) = counted.await?;
+    let (facets, histogram, (variants, are_variants_complete)) = results.await?;
 
-    let mut top_resources = count_by_resource(&places);
+    let mut top_resources = count_by_resource(&variants);
     let resources = top_resources.len();
     top_resources.truncate(PREVIEW_TOP_MAX);
 
@@ -260,14 +256,17 @@ pub(crate) async fn preview(
             .take(PREVIEW_TOP_MAX)
             .map(|incident| incidents::describe(incident))
             .collect(),
-        complete: facets.complete && histogram.complete && are_places_complete && open.is_complete,
+        complete: facets.complete
+            && histogram.complete
+            && are_variants_complete
+            && open.is_complete,
         histogram,
         selective,
         warnings,
     }))
 }
 
-/// Returns the values of a field, each with its number of alerts.
+/// Returns the alert count for each value of `field`.
 fn counts(facets: &rest::Facets, field: &str) -> impl Iterator<Item = (String, u64)> {
     let facet = facets.facets.iter().find(|facet| facet.field == field);
     facet
@@ -276,35 +275,34 @@ fn counts(facets: &rest::Facets, field: &str) -> impl Iterator<Item = (String, u
         .map(|value| (value.value.clone(), value.alerts))
 }
 
-/// Returns the resources of the counted alerts, the one with the most alerts first.
-fn count_by_resource(places: &[Variant]) -> Vec<rest::TopResource> {
+/// Returns the alert count for each resource, highest first.
+fn count_by_resource(variants: &[Variant]) -> Vec<rest::TopResource> {
     let mut by_resource: BTreeMap<String, u64> = BTreeMap::new();
-    for place in places {
-        // The arguments for the sender are empty: matchers cannot test the sender, so the preview
-        // names each resource without its sender.
-        let identity = place.to_alert().identity("", "");
+    for variant in variants {
+        // Matchers can't match on the sender, so leave it out of the resource name.
+        let identity = variant.to_alert().identity("", "");
         *by_resource
             .entry(identity.resource.to_string())
-            .or_default() += place.alerts;
+            .or_default() += variant.alerts;
     }
 
     let mut resources: Vec<_> = by_resource
         .into_iter()
         .map(|(resource, alerts)| rest::TopResource { resource, alerts })
         .collect();
-    // The sort is stable, so resources with the same number of alerts stay in alphabetical order.
+    // The sort is stable, so ties remain in alphabetical order.
     resources.sort_by_key(|resource| Reverse(resource.alerts));
     resources
 }
 
 impl PostableSilence {
     /// Validates the request and converts it to a silence with a new ID.
-    fn check(self, force: bool) -> Result<Silence, ApiError> {
+    fn into_silence(self, force: bool) -> Result<Silence, ApiError> {
         if self.matchers.len() > MATCHERS_MAX {
             return Err(ApiError::parameter(
                 "matchers",
-                "too many",
-                format!("at most {MATCHERS_MAX}"),
+                "too many matchers",
+                format!("use at most {MATCHERS_MAX}"),
             ));
         }
 
@@ -314,16 +312,16 @@ impl PostableSilence {
             .map(PostableMatcher::parse)
             .collect::<Result<Vec<_>, _>>()?;
         let matchers = Matchers::new(matchers);
-        if !matchers.are_selective() && !force {
+        if !matchers.is_selective() && !force {
             return Err(ApiError::parameter(
                 "matchers",
-                "they match nearly all alerts",
+                "would match nearly all alerts",
                 "add a matcher such as rule = \"...\", or use ?force=true (tiercelctl: --force)",
             ));
         }
 
-        // The author and the time of the update are set when the action is applied. A start time of
-        // 0 then becomes the current time.
+        // Applying the action fills in the author and update time, and replaces a start time of 0
+        // with the current time.
         Ok(Silence {
             id: Uuid::new_v4(),
             matchers,
@@ -356,7 +354,7 @@ fn parse_recurrence(
             })
         }
         _ => {
-            let hint = r#"such as {"every": "1day", "duration": "2h"}"#;
+            let hint = r#"for example, {"every": "1day", "duration": "2h"}"#;
             Err(ApiError::parameter(
                 "recurrence",
                 "expected a duration of at least 1s that is shorter than `every`",
@@ -367,7 +365,6 @@ fn parse_recurrence(
 }
 
 impl PostableMatcher {
-    /// Converts a matcher, which is either a text or has the separate parts that Alertmanager uses.
     fn parse(self) -> Result<Matcher, ApiError> {
         match self {
             Self::Text(text) => parse_matcher(&text),
@@ -377,14 +374,14 @@ impl PostableMatcher {
                 is_regex,
                 is_equal,
             } => {
-                // Alertmanager has no operators such as `<=`, so clients send them at the start of
-                // the value of an equality. Responses do the same.
+                // Alertmanager has no ordering operators such as `<=`, so both requests and
+                // responses encode them as a prefix on an equality matcher's value.
                 if is_equal
                     && !is_regex
-                    && let Some((order, _)) = value.split_once(' ')
-                    && ORDERING_OPERATORS.contains(&order)
+                    && let Some((prefix, _)) = value.split_once(' ')
+                    && ORDERING_OPERATORS.contains(&prefix)
                 {
-                    return parse_matcher(&format!("{name} {order} {}", &value[order.len()..]));
+                    return parse_matcher(&format!("{name} {prefix} {}", &value[prefix.len()..]));
                 }
 
                 let operator = match (is_regex, is_equal) {
@@ -393,35 +390,35 @@ impl PostableMatcher {
                     (true, true) => "=~",
                     (true, false) => "!~",
                 };
-                Matcher::of_parts(label_name(&name), operator, &value)
+                Matcher::from_parts(label_name(&name), operator, &value)
                     .map_err(|error| bad_matcher(&error))
             }
         }
     }
 }
 
-/// Operators that Alertmanager does not have.
+/// Operators that Alertmanager doesn't support.
 const ORDERING_OPERATORS: [&str; 4] = ["<=", ">=", "<", ">"];
 
 fn parse_matcher(text: &str) -> Result<Matcher, ApiError> {
     if text.len() > TEXT_BYTES_MAX {
         return Err(ApiError::parameter(
             "matchers",
-            "one is too long",
-            format!("at most {TEXT_BYTES_MAX} bytes"),
+            "matcher is too long",
+            format!("use at most {TEXT_BYTES_MAX} bytes"),
         ));
     }
     Matcher::parse(text).map_err(|error| bad_matcher(&error))
 }
 
-/// Parses a filter of `amtool silence query`.
+/// Parses an `amtool silence query` filter.
 fn parse_filter(text: &str) -> Result<Matcher, ApiError> {
     let filter = parse_matcher(text)?;
     let (name, operator, value) = filter.parts();
-    Matcher::of_parts(label_name(name), operator, value).map_err(|error| bad_matcher(&error))
+    Matcher::from_parts(label_name(name), operator, value).map_err(|error| bad_matcher(&error))
 }
 
-/// Translates Alertmanager's label `alertname` to `rule`.
+/// Maps Alertmanager's `alertname` label to `rule`.
 fn label_name(name: &str) -> &str {
     if name == "alertname" { "rule" } else { name }
 }
@@ -430,7 +427,7 @@ fn bad_matcher(error: &tiercel_detection::search::matcher::MatcherError) -> ApiE
     ApiError::parameter(
         "matchers",
         error,
-        "such as rule = \"Read sensitive file\", proc.name =~ \"python.*\"",
+        "for example, rule = \"Read sensitive file\" or proc.name =~ \"python.*\"",
     )
 }
 
@@ -464,12 +461,12 @@ fn describe(silence: &Silence, now: UnixMillis) -> rest::Silence {
         comment: silence.comment.to_string(),
         alerts: silence.alerts,
         recurrence: silence.recurrence.map(|recurrence| {
-            let text = |milliseconds| {
+            let format_ms = |milliseconds| {
                 humantime::format_duration(Duration::from_millis(milliseconds)).to_string()
             };
             rest::Recurrence {
-                every: text(recurrence.every_ms.get()),
-                duration: text(recurrence.duration_ms),
+                every: format_ms(recurrence.every_ms.get()),
+                duration: format_ms(recurrence.duration_ms),
             }
         }),
     }
@@ -484,21 +481,22 @@ fn silences(api: &Api) -> Vec<Silence> {
 
 fn find(api: &Api, id: Uuid) -> Result<Silence, ApiError> {
     let found = silences(api).into_iter().find(|silence| silence.id == id);
-    found.ok_or_else(|| no_silence(id))
+    found.ok_or_else(|| not_found(id))
 }
 
-/// Returns whether the silence has a matcher for this field with a value that the filter accepts.
-fn has(silence: &Silence, filter: &Matcher) -> bool {
+/// Returns whether the silence has a matcher on the filter's field whose value satisfies the
+/// filter.
+fn matches_filter(silence: &Silence, filter: &Matcher) -> bool {
     silence.matchers.iter().any(|matcher| {
         let (key, _, value) = matcher.parts();
         filter.parts().0 == key && filter.accepts(value)
     })
 }
 
-fn position(state: SilenceState) -> usize {
+fn sort_rank(state: SilenceState) -> usize {
     SilenceState::ALL
         .into_iter()
-        .position(|known| known == state)
+        .position(|candidate| candidate == state)
         .unwrap_or_default()
 }
 
@@ -506,20 +504,20 @@ fn parse_id(text: &str) -> Result<Uuid, ApiError> {
     text.parse().map_err(|_| {
         ApiError::parameter(
             "id",
-            format!("`{text}` is not the ID of a silence"),
-            "`tiercelctl silence list` shows the IDs",
+            format!("invalid silence ID `{text}`"),
+            "run `tiercelctl silence list` to find the ID",
         )
     })
 }
 
-fn no_silence(id: Uuid) -> ApiError {
+fn not_found(id: Uuid) -> ApiError {
     ApiError::NotFound {
         message: format!("unknown silence {id}"),
-        hint: "`tiercelctl silence list` shows the IDs",
+        hint: "run `tiercelctl silence list` to find the ID",
     }
 }
 
-/// An error in the format of Alertmanager: a JSON string.
+/// An error in Alertmanager's format, which is a bare JSON string.
 #[derive(Debug, thiserror::Error)]
 #[error(transparent)]
 pub(crate) struct PlainError(#[from] ApiError);
@@ -537,7 +535,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_an_equality_can_have_an_ordering_operator_in_its_value() {
+    fn parses_ordering_prefix_only_in_equality_matchers() {
         let operator = |is_equal, is_regex| {
             let parts = PostableMatcher::Parts {
                 name: "user.uid".to_owned(),

@@ -1,4 +1,4 @@
-//! What the handlers of activity share: scopes, times, and the reasons why an agent has no answer.
+//! Helpers for the activity handlers: scope checks, timestamps and agent error messages.
 
 use tiercel_detection::search::SearchCondition;
 use tiercel_proto::v1::agent_response;
@@ -6,10 +6,10 @@ use tiercel_state::{AgentState, UnixMillis, rfc3339};
 
 use crate::Api;
 
-/// The fields that have the same values in the activity of an origin as in its alerts. A scope may
-/// test only these fields. `origin.address` is not among them, because the journal lacks that field
-/// for processes that run in tmux.
-const FIELDS: [&str; 6] = [
+/// The fields that have the same values in an origin's activity as in its alerts. A scope may use
+/// only these fields. `origin.address` is excluded because the journal doesn't record it for
+/// processes running in tmux.
+const SCOPE_FIELDS: [&str; 6] = [
     "hostname",
     "k8s.ns.name",
     "k8s.pod.name",
@@ -18,52 +18,59 @@ const FIELDS: [&str; 6] = [
     "origin.user",
 ];
 
-/// The latest time that can be written as in RFC 3339 with room to spare: the year 3000.
+/// The year 3000, which is well within the range that RFC 3339 can represent.
 const TIME_MAX: UnixMillis = UnixMillis(32_503_680_000_000);
 
-/// Returns why a user with this scope may see no activity, if that is so.
+/// Returns an error message if the scope can't be applied to activity.
 ///
-/// A scope is a condition for alerts, and activity lacks most of their fields. A scope such as
-/// `not user.name = root` would therefore hold for all activity, and is refused.
-pub(crate) fn refusal_of(scope: Option<&SearchCondition>) -> Option<String> {
+/// Scopes are conditions on alerts, and most alert fields don't exist in activity. A scope such as
+/// `not user.name = root` would match all activity, so it is rejected.
+pub(crate) fn scope_error(scope: Option<&SearchCondition>) -> Option<String> {
     let mut fields = scope?.fields().iter();
-    let unknown = fields.find(|field| !FIELDS.contains(&field.name()))?;
+    let unknown = fields.find(|field| !SCOPE_FIELDS.contains(&field.name()))?;
     Some(format!(
-        "your scope tests `{}`, which activity does not have",
+        "your scope uses `{}`, which is not available for activity",
         unknown.name()
     ))
 }
 
-/// Formats a time that an agent has reported, which may be any number.
-pub(crate) fn time_text(unix_micros: u64) -> String {
+/// Formats an untrusted timestamp from an agent, clamping it to a valid range.
+pub(crate) fn format_time(unix_micros: u64) -> String {
     rfc3339(TIME_MAX.min(UnixMillis(unix_micros / 1_000)))
 }
 
-/// Says why an agent has not given the expected kind of answer.
-pub(crate) fn reason_for(api: &Api, agent: &str, answer: Option<agent_response::Kind>) -> String {
-    match answer {
+/// Explains why an agent didn't return the expected type of response.
+pub(crate) fn failure_reason(
+    api: &Api,
+    agent: &str,
+    response: Option<agent_response::Kind>,
+) -> String {
+    match response {
         Some(agent_response::Kind::Error(reason)) => reason,
         Some(
             agent_response::Kind::JournalMatches(_)
             | agent_response::Kind::RunningProcesses(_)
             | agent_response::Kind::ResponseResult(_)
             | agent_response::Kind::Suspension(_),
-        ) => "its answer does not fit the request".to_owned(),
-        None => absence_of(api, agent, TIME_MAX)
-            .unwrap_or_else(|| "it is not connected to a member that responds".to_owned()),
+        ) => "it sent an unexpected response".to_owned(),
+        None => describe_downtime(api, agent, TIME_MAX)
+            .unwrap_or_else(|| "it is not connected to a reachable member".to_owned()),
     }
 }
 
-/// Returns a text that says since when the agent is not connected. Returns `None` if the agent is
-/// unknown or connected, or if its last heartbeat is not earlier than `before`.
-pub(crate) fn absence_of(api: &Api, agent: &str, before: UnixMillis) -> Option<String> {
-    let mut listed = None;
+/// Describes when the agent disconnected. Returns `None` if the agent is unknown or connected, or
+/// if its last heartbeat was at or after `before`.
+pub(crate) fn describe_downtime(api: &Api, agent: &str, before: UnixMillis) -> Option<String> {
+    let mut status = None;
     api.view.read(&mut |state| {
         let agent = state.agents().get(agent);
-        listed = agent.map(|agent| (agent.state, agent.last_heartbeat_at));
+        status = agent.map(|agent| (agent.state, agent.last_heartbeat_at));
     });
 
-    let (state, since) = listed?;
+    let (state, since) = status?;
     let state = (state != AgentState::Connected && since < before).then_some(state.name())?;
-    Some(format!("its agent is {state} since {}", rfc3339(since)))
+    Some(format!(
+        "its agent has been {state} since {}",
+        rfc3339(since)
+    ))
 }

@@ -1,4 +1,4 @@
-//! Finds alerts in the history, and renders them as JSON.
+//! Looks up alerts in the history and renders them as JSON.
 
 use serde_json::{Map, Value, json};
 use tiercel_alert::ProcessSummary;
@@ -8,13 +8,13 @@ use tiercel_rest as rest;
 use tiercel_state::{AlertOutcome, Sender, rfc3339};
 use tokio::task::spawn_blocking;
 
-use super::search::STOPPING;
+use super::search::SHUTTING_DOWN;
 use crate::auth::Principal;
 use crate::resources::to_rest;
 use crate::{Api, ApiError};
 
-/// Splits a list of columns; returns `None` if it is empty.
-pub(crate) fn columns(text: &str) -> Option<Vec<String>> {
+/// Parses a comma-separated column list. Returns `None` if it is empty.
+pub(crate) fn parse_columns(text: &str) -> Option<Vec<String>> {
     let names: Vec<String> = text
         .split(',')
         .map(str::trim)
@@ -24,22 +24,25 @@ pub(crate) fn columns(text: &str) -> Option<Vec<String>> {
     (!names.is_empty()).then_some(names)
 }
 
-/// Finds the alert whose ID is given in the path of a request.
+/// Looks up an alert by the ID in the request path.
 pub(crate) async fn by_id(
     api: &Api,
     principal: &Principal,
     id: &str,
 ) -> Result<HistoryAlert, ApiError> {
     let id: AlertId = id.parse().map_err(|error| {
-        ApiError::parameter("id", error, "`tiercelctl alerts list --ids` shows the IDs")
+        ApiError::parameter(
+            "id",
+            error,
+            "run `tiercelctl alerts list --ids` to find the ID",
+        )
     })?;
     let hint = "history.retention_time or retention_size may have removed it; \
                 search with GET /api/v1/alerts";
     find(api, principal, id, hint).await
 }
 
-/// Finds an alert by its ID, if the sender may see it. `hint` becomes part of the error if the
-/// alert is not found.
+/// Looks up an alert by ID within the caller's scope. `hint` is included in the not-found error.
 pub(crate) async fn find(
     api: &Api,
     principal: &Principal,
@@ -55,22 +58,22 @@ pub(crate) async fn find(
             return Ok(alert);
         }
 
-        // If the history of this node has a gap anywhere, the alert may be in that gap.
+        // If this member's history has any gaps, the alert could be in one of them.
         Err(match api.backend.missing(&Query::default()) {
             Some(missing) => ApiError::NotFound {
-                message: format!("no alert {id}, but {missing}"),
-                hint: "ask another member",
+                message: format!("alert {id} not found, but {missing}"),
+                hint: "try another member",
             },
             None => ApiError::NotFound {
-                message: format!("no alert {id} in the history of this node"),
+                message: format!("alert {id} not found in this member's history"),
                 hint,
             },
         })
     };
-    spawn_blocking(search).await.map_err(|_| STOPPING)?
+    spawn_blocking(search).await.map_err(|_| SHUTTING_DOWN)?
 }
 
-/// Returns the alert with its ID and these columns, or with all columns.
+/// Serializes the alert's ID and the given columns, or all columns if `columns` is `None`.
 pub(crate) fn columns_json(alert: &HistoryAlert, columns: Option<&[String]>) -> String {
     let Some(columns) = columns else {
         return alert_json(alert);
@@ -97,9 +100,9 @@ pub(crate) fn describe(alert: &HistoryAlert) -> rest::Alert {
     serde_json::from_str(&alert_json(alert)).unwrap_or_default()
 }
 
-/// Returns an alert as JSON: Tiercel's own keys, followed by the stored text in Falco's format.
+/// Serializes an alert as Tiercel's own keys followed by the stored Falco-format JSON.
 pub(crate) fn alert_json(alert: &HistoryAlert) -> String {
-    let mut ours = json!({
+    let mut metadata = json!({
         "id": alert.alert_id.to_string(),
         "received_at": rfc3339(alert.cursor.received_at),
         "fingerprint": alert.fingerprint.to_string(),
@@ -108,16 +111,18 @@ pub(crate) fn alert_json(alert: &HistoryAlert) -> String {
         "outcome": outcome(&alert.outcome),
     });
     if let Some(id) = alert.incident {
-        ours["incident"] = id.to_string().into();
+        metadata["incident"] = id.to_string().into();
     }
 
-    let ours = ours.to_string();
-    let without_end = ours.strip_suffix('}').expect("ours is a JSON object");
-    let without_start = alert
+    let metadata = metadata.to_string();
+    let head = metadata
+        .strip_suffix('}')
+        .expect("the metadata is a JSON object");
+    let tail = alert
         .alert_json
         .strip_prefix('{')
         .expect("an alert is a JSON object");
-    format!("{without_end},{without_start}")
+    format!("{head},{tail}")
 }
 
 pub(crate) fn sender(sender: &Sender) -> rest::Sender {
@@ -147,27 +152,27 @@ fn outcome(outcome: &AlertOutcome) -> rest::Outcome {
     }
 }
 
-/// PID of the init process of the host.
+/// PID of the host's init process.
 const INIT_PID: u32 = 1;
 
-/// Returns what the alerts of one process tree have in common; `None` if the alert contains no
+/// Returns an ID shared by all alerts from the same process tree, or `None` if the alert has no
 /// processes.
 pub(crate) fn tree_id(alert: &HistoryAlert) -> Option<String> {
     if let Some(tree) = &alert.processes.first()?.tree {
         return Some(format!("{}/{tree}", alert.sender.name));
     }
-    // Older agents send no tree ID, so the topmost process from `specific` identifies the tree.
-    let top = specific(&alert.processes).last()?;
+    // Older agents don't send a tree ID, so fall back to the topmost unshared ancestor.
+    let top = strip_shared_ancestors(&alert.processes).last()?;
     Some(format!(
         "{}/{}/{}",
         alert.sender.name, top.pid, top.started_at.0
     ))
 }
 
-/// Returns a chain of processes without init and without the service that init started. All
-/// sessions of an SSH server, and all containers of a runtime, share these two ancestors although
-/// they are not related. The alert's own process is always kept.
-pub(crate) fn specific(processes: &[ProcessSummary]) -> &[ProcessSummary] {
+/// Strips init and the service it started from an ancestry chain. Unrelated SSH sessions share
+/// these two ancestors, as do all of a runtime's containers. The alert's own process is always
+/// kept.
+pub(crate) fn strip_shared_ancestors(processes: &[ProcessSummary]) -> &[ProcessSummary] {
     let init = processes.iter().position(|process| process.pid == INIT_PID);
     let end = init.map_or(processes.len(), |init| init.saturating_sub(1));
     &processes[..end.max(1)]

@@ -1,36 +1,35 @@
-//! Commits changes with their author, for the audit log.
+//! Commits changes and records their authors in the audit log.
 
 use tiercel_state::{Author, Change, UserAction};
 
 use crate::auth::Principal;
 use crate::{Api, ApiError};
 
-/// Actions that scripts may repeat at short intervals are recorded once in this time, so that they
-/// do not displace other entries of the audit log.
+/// Actions that scripts may repeat frequently are recorded at most once per interval, so they don't
+/// crowd out other audit log entries.
 const REPEAT_INTERVAL_MS: u64 = 60_000;
 
-/// Adds a change that this node has made for a user to the audit log. A failure is only logged,
-/// because the change is already made.
+/// Records a change that this member made on a user's behalf. Failures are only logged, because the
+/// change has already taken effect.
 pub(crate) async fn record(api: &Api, author: &Author, change: Change) {
     tracing::info!(
         %author,
         action = &*change.action,
         object = &*change.object,
         after = &*change.after,
-        "changed"
+        "applied change"
     );
 
-    let recorded = api
+    let result = api
         .view
         .apply_user_action(author.clone(), UserAction::Record(change))
         .await;
-    if let Err(error) = recorded {
+    if let Err(error) = result {
         tracing::warn!(%error, %author, "failed to add a change to the audit log");
     }
 }
 
-/// Like [`record`], unless the log already contains a recent entry for the same action of this
-/// user.
+/// Like [`record`], but a no-op if the log has a recent entry with the same author and action.
 pub(crate) async fn record_once(api: &Api, author: &Author, change: Change) {
     let now = api.view.now();
     let mut is_recorded = false;
@@ -46,7 +45,7 @@ pub(crate) async fn record_once(api: &Api, author: &Author, change: Change) {
     }
 }
 
-/// Applies a user's action to the replicated state, with the sender of the request as its author.
+/// Applies a user action to the replicated state, with the caller as its author.
 pub(crate) async fn apply_user_action(
     api: &Api,
     principal: &Principal,

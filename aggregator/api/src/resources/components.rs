@@ -1,13 +1,13 @@
-//! The states of components.
+//! Converts component health to its REST representation.
 
 use tiercel_health::Component;
-use tiercel_raft::NodeId;
+use tiercel_raft::MemberId;
 use tiercel_rest as rest;
 use tiercel_state::{UnixMillis, rfc3339};
 
 use crate::resources::to_rest;
 
-pub(crate) fn describe(member: Option<NodeId>, component: &Component) -> rest::Component {
+pub(crate) fn describe(member: Option<MemberId>, component: &Component) -> rest::Component {
     rest::Component {
         name: component.name.clone(),
         member,

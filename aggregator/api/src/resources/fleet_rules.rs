@@ -1,4 +1,4 @@
-//! The rules that the agents run now, as the agents describe them.
+//! The rules currently running across the fleet, as reported by the agents.
 
 use std::collections::BTreeMap;
 
@@ -10,15 +10,15 @@ use tiercel_state::{AgentState, RuleSet};
 use super::rule_sets;
 use crate::Api;
 
-/// A rule set as agents describe it.
+/// A rule set as reported by an agent.
 #[derive(Debug, Default, Deserialize)]
 struct Description {
-    rules: Vec<DescribedRule>,
-    macros: Vec<DescribedMacro>,
+    rules: Vec<RuleDescription>,
+    macros: Vec<MacroDescription>,
 }
 
 #[derive(Debug, Deserialize)]
-pub(crate) struct DescribedRule {
+pub(crate) struct RuleDescription {
     pub(crate) info: Info,
     pub(crate) details: Details,
     pub(crate) position: Position,
@@ -49,7 +49,7 @@ pub(crate) struct Position {
 }
 
 #[derive(Debug, Deserialize)]
-pub(crate) struct DescribedMacro {
+pub(crate) struct MacroDescription {
     pub(crate) info: MacroInfo,
     pub(crate) details: MacroDetails,
 }
@@ -68,42 +68,43 @@ pub(crate) struct MacroDetails {
 /// The rule sets of all agents that have not stopped.
 #[derive(Debug, Default)]
 pub(crate) struct Fleet {
-    /// The set that most agents use comes first.
-    pub(crate) sets: Vec<UsedSet>,
-    /// Whether the rule set of every agent is known.
+    /// Sorted by agent count, highest first.
+    pub(crate) sets: Vec<ActiveRuleSet>,
+    /// Whether every agent's rule set is known.
     pub(crate) complete: bool,
 }
 
 /// A rule set and the agents that use it.
 #[derive(Debug)]
-pub(crate) struct UsedSet {
+pub(crate) struct ActiveRuleSet {
     pub(crate) sha256: Text,
-    pub(crate) rules: BTreeMap<String, DescribedRule>,
-    pub(crate) macros: BTreeMap<String, DescribedMacro>,
+    pub(crate) rules: BTreeMap<String, RuleDescription>,
+    pub(crate) macros: BTreeMap<String, MacroDescription>,
     pub(crate) agents: Vec<Text>,
 }
 
 impl Fleet {
-    /// Reads the rule sets of all agents that are connected or offline, the most used set first. The result
-    /// is incomplete if a set is not stored or cannot be parsed.
+    /// Reads the rule sets of all connected and offline agents. The result is marked incomplete if
+    /// a set is missing or can't be parsed.
     pub(crate) fn read(api: &Api) -> Self {
         let mut found: Vec<(RuleSet, Vec<Text>)> = Vec::new();
         let mut complete = true;
-        api.view.read(&mut |cluster| {
-            let mut used: BTreeMap<(&Text, &Text), Vec<Text>> = BTreeMap::new();
-            for (name, agent) in cluster.agents().iter().filter(|(_, agent)| {
+        api.view.read(&mut |state| {
+            let mut agents_by_digest: BTreeMap<(&Text, &Text), Vec<Text>> = BTreeMap::new();
+            for (name, agent) in state.agents().iter().filter(|(_, agent)| {
                 matches!(agent.state, AgentState::Connected | AgentState::Offline)
             }) {
                 let report = &agent.report;
-                used.entry((&report.rules_sha256, &report.rules_description_sha256))
+                agents_by_digest
+                    .entry((&report.rules_sha256, &report.rules_description_sha256))
                     .or_default()
                     .push(name.clone());
             }
 
-            // The cluster stores a set under the digest of its description. The result gets the
-            // digest of the rule files instead, because people know a set by that digest.
-            for ((sha256, description_sha256), agents) in used {
-                match cluster.rule_sets().get(description_sha256) {
+            // The cluster keys rule sets by the digest of their description. Report the digest of
+            // the rule files instead, since that is the one users see.
+            for ((sha256, description_sha256), agents) in agents_by_digest {
+                match state.rule_sets().get(description_sha256) {
                     Some(set) => {
                         let sha256 = sha256.clone();
                         found.push((
@@ -121,13 +122,13 @@ impl Fleet {
 
         let mut sets = Vec::new();
         for (set, agents) in found {
-            match UsedSet::parse(&set, agents) {
-                Ok(used) => sets.push(used),
+            match ActiveRuleSet::parse(&set, agents) {
+                Ok(parsed) => sets.push(parsed),
                 Err(error) => {
                     tracing::warn!(
                         sha256 = &*set.sha256,
                         %error,
-                        "failed to read the rules of an agent"
+                        "failed to parse an agent's rules"
                     );
                     complete = false;
                 }
@@ -138,8 +139,8 @@ impl Fleet {
     }
 }
 
-impl UsedSet {
-    /// Returns the name and the file of each enabled rule.
+impl ActiveRuleSet {
+    /// Returns the name and file of each enabled rule.
     pub(crate) fn enabled_rules(&self) -> impl Iterator<Item = (&str, &str)> {
         let enabled = self.rules.values().filter(|rule| rule.info.enabled);
         enabled.map(|rule| (&*rule.info.name, &*rule.position.file))
@@ -155,7 +156,7 @@ impl UsedSet {
                 .collect(),
             macros: macros
                 .into_iter()
-                .map(|described| (described.info.name.clone(), described))
+                .map(|description| (description.info.name.clone(), description))
                 .collect(),
             agents,
         })

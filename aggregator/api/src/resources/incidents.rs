@@ -1,4 +1,4 @@
-//! Incidents as a user may see them.
+//! Incident lookup and scope filtering.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeSet, HashMap};
@@ -15,22 +15,21 @@ use super::{search, to_rest};
 use crate::auth::Principal;
 use crate::{Api, ApiError};
 
-/// Limit for the incidents that one request decides about.
-pub(crate) const DECIDED_MAX: usize = 1_000;
+/// Maximum number of incidents that one request can triage.
+pub(crate) const TRIAGE_BATCH_MAX: usize = 1_000;
 
-/// The incidents that a search has found.
-pub(crate) struct Found {
+/// The result of an incident search.
+pub(crate) struct SearchResult {
     pub(crate) incidents: Vec<Arc<Incident>>,
-    /// Whether the search has read all alerts that it needed.
+    /// Whether the search was able to read all relevant alerts.
     pub(crate) is_complete: bool,
 }
 
-/// Sorts incidents and groups as the queue does, the most urgent first: by priority, then by the
-/// number of tactics, then by the latest alert. The number of alerts is ignored, because noise has
-/// the most alerts.
+/// The queue's sort key for incidents and incident groups, most urgent first: by priority, then
+/// number of tactics, then most recent alert. Alert count is ignored, because it would favor noise.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Urgency {
-    /// The most severe priority is the smallest.
+    /// More severe priorities sort first.
     priority: Priority,
     tactics: Reverse<usize>,
     last_at: Reverse<UnixMillis>,
@@ -45,16 +44,17 @@ impl Urgency {
         }
     }
 
-    pub(crate) fn of(incident: &Incident) -> Self {
+    pub(crate) fn from_incident(incident: &Incident) -> Self {
         Self::new(incident.priority, incident.tactics, incident.last_at)
     }
 }
 
 pub(crate) fn sort_by_urgency(incidents: &mut [Arc<Incident>]) {
-    incidents.sort_by_cached_key(|incident| (Urgency::of(incident), incident.id));
+    incidents.sort_by_cached_key(|incident| (Urgency::from_incident(incident), incident.id));
 }
 
-/// Returns an incident from the replicated state, even if it is not listed.
+/// Returns an incident from the replicated state, even if it is unlisted (see
+/// [`Incident::is_listed`]).
 pub(crate) fn get(api: &Api, id: AlertId) -> Option<Arc<Incident>> {
     let mut incident = None;
     api.view
@@ -62,32 +62,32 @@ pub(crate) fn get(api: &Api, id: AlertId) -> Option<Arc<Incident>> {
     incident
 }
 
-/// Returns the incident whose ID is given in the path of a request.
+/// Looks up an incident by the ID in the request path.
 pub(crate) fn by_id(api: &Api, id: &str) -> Result<Arc<Incident>, ApiError> {
     let id = parse_id(id)?;
     get(api, id).ok_or_else(|| not_found(id))
 }
 
-/// Returns the incidents whose IDs are given in the body of a request, in that order and as they
-/// were at one moment. Fails if one of them does not exist.
+/// Looks up the incidents listed in a request body, in order and from a consistent snapshot. Fails
+/// if any of them doesn't exist.
 pub(crate) fn by_ids<'a>(
     api: &Api,
     ids: impl Iterator<Item = &'a str>,
 ) -> Result<Vec<Arc<Incident>>, ApiError> {
     let ids = ids.map(parse_id).collect::<Result<Vec<_>, _>>()?;
-    if !(1..=DECIDED_MAX).contains(&ids.len()) {
-        let reason = format!("{} are given", ids.len());
+    if !(1..=TRIAGE_BATCH_MAX).contains(&ids.len()) {
+        let reason = format!("got {} incidents", ids.len());
         return Err(ApiError::parameter(
             "incidents",
             reason,
-            format!("1 to {DECIDED_MAX}"),
+            format!("specify 1 to {TRIAGE_BATCH_MAX} incidents"),
         ));
     }
     if BTreeSet::from_iter(&ids).len() < ids.len() {
         return Err(ApiError::parameter(
             "incidents",
-            "an ID is given twice",
-            "each ID once",
+            "duplicate ID",
+            "list each ID only once",
         ));
     }
 
@@ -104,61 +104,66 @@ pub(crate) fn by_ids<'a>(
 
 fn parse_id(text: &str) -> Result<AlertId, ApiError> {
     text.parse().map_err(|error| {
-        ApiError::parameter("id", error, "`tiercelctl incidents list` shows the IDs")
+        ApiError::parameter(
+            "id",
+            error,
+            "run `tiercelctl incidents list` to find the ID",
+        )
     })
 }
 
 pub(crate) fn not_found(id: AlertId) -> ApiError {
     ApiError::NotFound {
-        message: format!("no incident {id}"),
-        hint: "`tiercelctl incidents list` shows the IDs; an incident is kept for 90 days after \
-               its resolution, and one without a warning only until it ends",
+        message: format!("incident {id} not found"),
+        hint: "run `tiercelctl incidents list` to find the ID; incidents are kept for 90 days after \
+             they are resolved, or only until they end if they are below warning priority",
     }
 }
 
-/// Returns the listed incidents of the replicated state that `is_wanted` accepts.
-pub(crate) fn select(api: &Api, is_wanted: impl Fn(&Incident) -> bool) -> Vec<Arc<Incident>> {
+/// Returns the listed incidents that satisfy `predicate`.
+pub(crate) fn select(api: &Api, predicate: impl Fn(&Incident) -> bool) -> Vec<Arc<Incident>> {
     let mut incidents = Vec::new();
     api.view.read(&mut |state| {
-        let wanted = state.incidents().filter(|incident| is_wanted(incident));
-        incidents.extend(wanted.cloned());
+        let matching = state.incidents().filter(|incident| predicate(incident));
+        incidents.extend(matching.cloned());
     });
     incidents
 }
 
-/// Returns the listed incidents that `is_wanted` accepts and that have an alert that matches the
-/// query, as the user may see them. The query must include the scope of the user.
+/// Returns the listed incidents that satisfy `predicate` and have an alert matching `query`,
+/// restricted to the user's scope. `query` must already include the scope.
 pub(crate) async fn find(
     api: &Api,
     principal: &Principal,
     query: &Query,
-    is_wanted: impl Fn(&Incident) -> bool,
-) -> Result<Found, ApiError> {
+    predicate: impl Fn(&Incident) -> bool,
+) -> Result<SearchResult, ApiError> {
     let is_selected = |incident: &Incident| {
         let is_in_period = query.since.is_none_or(|since| incident.last_at >= since)
             && query.until.is_none_or(|until| incident.first_at < until);
-        is_in_period && is_wanted(incident)
+        is_in_period && predicate(incident)
     };
     let mut incidents = select(api, is_selected);
 
-    // Without a condition the history is not read, so that an incident outlasts its alerts.
+    // Skip the history if there is no condition, so incidents can still be found after their alerts
+    // expire.
     let mut is_complete = true;
     let scope_conditions = principal.filter()?.conditions.len();
     let has_condition = query.filter.conditions.len() > scope_conditions || query.after.is_some();
     if has_condition && !incidents.is_empty() {
-        let period = period_of(&incidents, query.filter.clone());
+        let period = time_range_query(&incidents, query.filter.clone());
         let query = Query {
             since: query.since.max(period.since),
             ..query.clone()
         };
-        let (matching, is_all_counted) =
+        let (matching, are_counts_complete) =
             search::run(api, query, |history, query| history.incidents(query)).await?;
 
-        is_complete = is_all_counted;
+        is_complete = are_counts_complete;
         incidents.retain(|incident| matching.contains_key(&incident.id));
     }
 
-    // The visible part of an incident can have another priority and other times than the whole.
+    // Restricting an incident can change its priority and time range, so filter again.
     let mut found = restrict(api, principal, incidents).await?;
     found.is_complete &= is_complete;
     found
@@ -167,52 +172,52 @@ pub(crate) async fn find(
     Ok(found)
 }
 
-/// Reduces each incident to the alerts in the scope of the user, and leaves out the incidents
-/// without such an alert.
+/// Restricts each incident to the alerts in the user's scope, and drops incidents with no visible
+/// alerts.
 pub(crate) async fn restrict(
     api: &Api,
     principal: &Principal,
     incidents: Vec<Arc<Incident>>,
-) -> Result<Found, ApiError> {
+) -> Result<SearchResult, ApiError> {
     if principal.access.scope.is_empty() || incidents.is_empty() {
-        return Ok(Found {
+        return Ok(SearchResult {
             incidents,
             is_complete: true,
         });
     }
 
-    let query = period_of(&incidents, principal.filter()?);
-    let (counted, is_complete) =
+    let query = time_range_query(&incidents, principal.filter()?);
+    let (counts, is_complete) =
         search::run(api, query, |history, query| history.incidents(query)).await?;
 
     let visible = incidents
         .iter()
-        .filter_map(|incident| narrow(incident, counted.get(&incident.id)?));
-    Ok(Found {
+        .filter_map(|incident| narrow(incident, counts.get(&incident.id)?));
+    Ok(SearchResult {
         incidents: visible.map(Arc::new).collect(),
         is_complete,
     })
 }
 
 /// Returns a copy of an incident as if it had only the alerts in `counts`.
-pub(crate) fn narrow(whole: &Incident, counts: &IncidentCounts) -> Option<Incident> {
+pub(crate) fn narrow(original: &Incident, counts: &IncidentCounts) -> Option<Incident> {
     let mut rules: Vec<_> = counts.rules.iter().collect();
-    rules.sort_by_key(|(_, counted)| counted.oldest);
-    let rules = rules.into_iter().map(|(name, counted)| {
+    rules.sort_by_key(|(_, rule_counts)| rule_counts.oldest);
+    let rules = rules.into_iter().map(|(name, rule_counts)| {
         // An overflow incident does not list all of its rules.
-        let listed = whole.rules.iter().find(|rule| *rule.name == **name);
+        let listed = original.rules.iter().find(|rule| *rule.name == **name);
         IncidentRule {
             name: name.as_str().into(),
-            priority: counted.priority,
-            findings: counted.findings.len() as u64,
-            alerts: counted.alerts,
-            first_alert: listed.map_or(whole.id, |rule| rule.first_alert),
-            sender: listed.map_or(&whole.sender, |rule| &rule.sender).clone(),
+            priority: rule_counts.priority,
+            findings: rule_counts.findings.len() as u64,
+            alerts: rule_counts.alerts,
+            first_alert: listed.map_or(original.id, |rule| rule.first_alert),
+            sender: listed.map_or(&original.sender, |rule| &rule.sender).clone(),
         }
     });
 
     let occurrences = &counts.occurrences;
-    let mut incident = whole.clone();
+    let mut incident = original.clone();
     incident.rules = rules.collect();
     incident.priority = incident
         .rules
@@ -220,17 +225,16 @@ pub(crate) fn narrow(whole: &Incident, counts: &IncidentCounts) -> Option<Incide
         .map(|rule| rule.priority)
         .reduce(Priority::most_severe)?;
     incident
-        .places
-        .retain(|place| occurrences.hostnames.contains(&*place.hostname));
+        .locations
+        .retain(|location| occurrences.hostnames.contains(&*location.hostname));
     [incident.first_at, incident.last_at] = occurrences.times?;
     incident.alerts = occurrences.alerts;
     incident.tactics = counts.tactics;
     Some(incident)
 }
 
-/// Returns the search for the alerts that match the filter, from the first to the last alert of
-/// these incidents.
-fn period_of(incidents: &[Arc<Incident>], filter: Filter) -> Query {
+/// Returns a query for `filter` over the time range that the incidents span.
+fn time_range_query(incidents: &[Arc<Incident>], filter: Filter) -> Query {
     let last_at = incidents.iter().map(|incident| incident.last_at).max();
     Query {
         filter,
@@ -240,24 +244,24 @@ fn period_of(incidents: &[Arc<Incident>], filter: Filter) -> Query {
     }
 }
 
-/// Returns the search for the alerts of these incidents that match the filter. The length of a
-/// condition is limited, so there must not be more than 100 incidents.
-pub(crate) fn alerts_of(incidents: &[Arc<Incident>], filter: Filter) -> Query {
+/// Returns a query for the incidents' alerts that match `filter`. Pass at most 100 incidents,
+/// because conditions have a length limit.
+pub(crate) fn alerts_query(incidents: &[Arc<Incident>], filter: Filter) -> Query {
     let ids = incidents.iter().map(|incident| incident.id);
-    period_of(incidents, with_ids(filter, ids))
+    time_range_query(incidents, with_ids(filter, ids))
 }
 
-/// Narrows a filter to the alerts of these incidents.
+/// Narrows a filter to alerts from the given incidents.
 pub(crate) fn with_ids(mut filter: Filter, ids: impl IntoIterator<Item = AlertId>) -> Filter {
     let ids: Vec<String> = ids.into_iter().map(|id| format!("\"{id}\"")).collect();
     let condition = SearchCondition::parse(&format!("incident in ({})", ids.join(",")));
     filter
         .conditions
-        .push(condition.expect("an ID needs no escapes"));
+        .push(condition.expect("IDs never need escaping"));
     filter
 }
 
-/// Returns for each incident the receivers that still lack a notification about it.
+/// Returns the receivers with undelivered notifications, by incident.
 pub(crate) fn undelivered(api: &Api) -> HashMap<AlertId, BTreeSet<String>> {
     let mut found: HashMap<AlertId, BTreeSet<String>> = HashMap::new();
     api.view.read(&mut |state| {
@@ -269,8 +273,8 @@ pub(crate) fn undelivered(api: &Api) -> HashMap<AlertId, BTreeSet<String>> {
     found
 }
 
-/// Parses the parameter `status`: names that are separated by commas. Without any, all statuses are
-/// selected and the result is `None`.
+/// Parses the comma-separated `status` parameter. Returns `None`, meaning all statuses, if it is
+/// missing or empty.
 pub(crate) fn parse_statuses(text: Option<&str>) -> Result<Option<Vec<IncidentStatus>>, ApiError> {
     let Some(text) = text.filter(|text| !text.is_empty()) else {
         return Ok(None);
@@ -281,8 +285,8 @@ pub(crate) fn parse_statuses(text: Option<&str>) -> Result<Option<Vec<IncidentSt
         let status = IncidentStatus::ALL
             .into_iter()
             .find(|status| status.name() == name);
-        let hint = "open, acknowledged, resolved or expired; separate several by commas";
-        let unknown = || ApiError::parameter("status", format!("`{name}` is unknown"), hint);
+        let hint = "use a comma-separated list of open, acknowledged, resolved or expired";
+        let unknown = || ApiError::parameter("status", format!("unknown status `{name}`"), hint);
         statuses.push(status.ok_or_else(unknown)?);
     }
     Ok(Some(statuses))
@@ -291,18 +295,23 @@ pub(crate) fn parse_statuses(text: Option<&str>) -> Result<Option<Vec<IncidentSt
 pub(crate) fn parse_classification(name: &str) -> Result<Classification, ApiError> {
     let classification = Classification::ALL
         .into_iter()
-        .find(|known| known.name() == name);
-    let hint = "true_positive, benign or false_positive";
-    classification
-        .ok_or_else(|| ApiError::parameter("classification", format!("`{name}` is unknown"), hint))
+        .find(|candidate| candidate.name() == name);
+    let hint = "use true_positive, benign or false_positive";
+    classification.ok_or_else(|| {
+        ApiError::parameter(
+            "classification",
+            format!("unknown classification `{name}`"),
+            hint,
+        )
+    })
 }
 
 pub(crate) fn parse_group(text: &str) -> Result<IncidentGroupKey, ApiError> {
     let key = u128::from_str_radix(text, 16).map_err(|_| {
-        let hint = "`tiercelctl incidents queue` shows the keys";
+        let hint = "run `tiercelctl incidents queue` to find the key";
         ApiError::parameter(
             "group",
-            format!("`{text}` is not an incident group key"),
+            format!("invalid incident group key `{text}`"),
             hint,
         )
     })?;
@@ -315,9 +324,9 @@ pub(crate) fn format_group(group: IncidentGroupKey) -> String {
 
 pub(crate) fn describe(incident: &Incident) -> rest::Incident {
     let hostnames: BTreeSet<String> = incident
-        .places
+        .locations
         .iter()
-        .map(|place| place.hostname.to_string())
+        .map(|location| location.hostname.to_string())
         .collect();
     let rules = incident.rules.iter().map(|rule| rest::IncidentRule {
         name: rule.name.to_string(),
@@ -340,7 +349,7 @@ pub(crate) fn describe(incident: &Incident) -> rest::Incident {
         first_seen: rfc3339(incident.first_at),
         last_seen: rfc3339(incident.last_at),
         alerts: incident.alerts,
-        findings: incident.findings_len(),
+        findings: incident.finding_count(),
         tactics: incident.tactics.names().map(str::to_owned).collect(),
         hostnames: hostnames.into_iter().collect(),
         rules: rules.collect(),

@@ -1,4 +1,4 @@
-//! Code that several handlers share to read, show or change the resources of the API.
+//! Shared handler code for reading, rendering and modifying API resources.
 
 pub(crate) mod activity;
 pub(crate) mod alerts;

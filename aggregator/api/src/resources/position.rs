@@ -1,4 +1,4 @@
-//! Positions in the stream of alerts and changed incidents.
+//! Positions in the stream of alerts and incident changes.
 
 use std::fmt;
 
@@ -6,16 +6,16 @@ use tiercel_history::Cursor;
 
 use crate::{Api, ApiError};
 
-/// How far a client has read the alerts and the incident changes.
+/// A client's position in the event stream.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Position {
     pub(crate) alerts: Option<Cursor>,
-    /// Number of the last change of an incident.
+    /// Sequence number of the last incident change.
     pub(crate) incident_change: u64,
 }
 
 impl Position {
-    /// Returns the position after everything that this node has.
+    /// Returns the head of the stream on this member.
     pub(crate) fn current(api: &Api) -> Self {
         let mut position = Self {
             alerts: api.history.head(),
@@ -27,11 +27,15 @@ impl Position {
         position
     }
 
-    /// Parses a position, which is the ID of a stream event or the `head` field of a list response.
-    /// If the text has only a position for alerts, incidents start at their current position.
+    /// Parses a stream event ID or the `head` field of a list response. If `text` contains only an
+    /// alert cursor, incidents start from their current position.
     pub(crate) fn parse(text: &str, api: &Api) -> Result<Self, ApiError> {
         let invalid = |error: &dyn fmt::Display| {
-            ApiError::parameter("after", error, "`head` of an earlier response")
+            ApiError::parameter(
+                "after",
+                error,
+                "use the `head` field from a previous response",
+            )
         };
 
         // The full form is `ALERTS.INCIDENT_CHANGE`, where the first part can be empty.

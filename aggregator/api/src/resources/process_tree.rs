@@ -1,4 +1,4 @@
-//! Joins the processes of alerts to a tree.
+//! Builds a process tree from the process ancestry in alerts.
 
 use std::cmp::Reverse;
 use std::collections::{HashMap, HashSet};
@@ -10,59 +10,63 @@ use tiercel_state::{UnixMillis, rfc3339};
 
 use crate::resources::to_rest;
 
-/// Joins the processes of alerts to a tree, which can have several roots. Returns the processes in
-/// depth-first order, and for each of the `own` alerts the index of its process.
+/// Merges the alerts' processes into a tree, which may have multiple roots. Returns the processes
+/// in depth-first order, along with the process index for each `primary` alert.
 pub(crate) fn build<'a>(
-    own: &'a [HistoryAlert],
+    primary: &'a [HistoryAlert],
     related: impl Iterator<Item = &'a HistoryAlert>,
 ) -> (Vec<rest::Process>, Vec<Option<usize>>) {
     let mut tree = Tree::default();
-    let nodes: Vec<_> = own.iter().map(|alert| tree.add(alert)).collect();
-    let known: HashSet<_> = own.iter().map(|alert| alert.cursor).collect();
-    for alert in related.filter(|alert| !known.contains(&alert.cursor)) {
+    let nodes: Vec<_> = primary.iter().map(|alert| tree.add(alert)).collect();
+    let seen: HashSet<_> = primary.iter().map(|alert| alert.cursor).collect();
+    for alert in related.filter(|alert| !seen.contains(&alert.cursor)) {
         tree.add(alert);
     }
 
     tree.bridge_gaps();
     let (processes, positions) = tree.depth_first();
-    let own_positions = nodes
+    let primary_positions = nodes
         .into_iter()
         .map(|node| Some(positions[node?]))
         .collect();
-    (processes, own_positions)
+    (processes, primary_positions)
 }
 
 #[derive(Debug, Default)]
 struct Tree<'a> {
     nodes: Vec<Node<'a>>,
-    /// The indexes of the nodes by sender and PID. A PID can be reused by several processes.
+    /// Node indexes by sender and PID. PID reuse can produce multiple entries.
     by_pid: HashMap<(&'a str, u32), Vec<usize>>,
 }
 
 #[derive(Debug)]
 struct Node<'a> {
     process: &'a ProcessSummary,
-    /// The first alert that named this process.
+    /// The first alert that mentioned this process.
     alert: &'a HistoryAlert,
     parent: Option<usize>,
-    /// Whether unknown processes may be between this process and its `parent`.
+    /// Whether there may be unknown ancestors between this process and `parent`.
     is_indirect: bool,
     alerts: Vec<rest::ProcessAlert>,
 }
 
 impl<'a> Tree<'a> {
-    /// Adds an alert and its chain of processes. Returns the node of the alert's own process.
+    /// Adds an alert and its process ancestry. Returns the node for the process that triggered the
+    /// alert.
     fn add(&mut self, alert: &'a HistoryAlert) -> Option<usize> {
         let mut parent = None;
         for process in alert.processes.iter().rev() {
             let node = self.find_or_insert(alert, process);
-            self.adopt(node, parent);
+            self.try_set_parent(node, parent);
             parent = Some(node);
         }
 
         let alerts = &mut self.nodes[parent?].alerts;
-        match alerts.iter_mut().find(|known| known.rule == alert.rule) {
-            Some(known) => known.count += 1,
+        match alerts
+            .iter_mut()
+            .find(|existing| existing.rule == alert.rule)
+        {
+            Some(existing) => existing.count += 1,
             None => alerts.push(rest::ProcessAlert {
                 id: alert.alert_id.to_string(),
                 rule: alert.rule.clone(),
@@ -73,17 +77,16 @@ impl<'a> Tree<'a> {
         parent
     }
 
-    /// Returns the node of a process, and creates the node if the process is new.
     fn find_or_insert(&mut self, alert: &'a HistoryAlert, process: &'a ProcessSummary) -> usize {
         let same_pid = self
             .by_pid
             .entry((&alert.sender.name, process.pid))
             .or_default();
-        let known = same_pid
+        let existing = same_pid
             .iter()
             .copied()
             .find(|node| self.nodes[*node].process.is_same(process));
-        if let Some(node) = known {
+        if let Some(node) = existing {
             return node;
         }
 
@@ -99,26 +102,26 @@ impl<'a> Tree<'a> {
         node
     }
 
-    /// Sets the parent of a node that has none, unless contradictory data would create a cycle.
+    /// Sets a node's parent, unless it already has one or inconsistent data would create a cycle.
     /// Returns whether the parent was set.
-    fn adopt(&mut self, node: usize, parent: Option<usize>) -> bool {
+    fn try_set_parent(&mut self, node: usize, parent: Option<usize>) -> bool {
         let mut ancestors = std::iter::successors(parent, |ancestor| self.nodes[*ancestor].parent);
-        let is_set = parent.is_some()
+        let can_set_parent = parent.is_some()
             && self.nodes[node].parent.is_none()
             && ancestors.all(|ancestor| ancestor != node);
-        if is_set {
+        if can_set_parent {
             self.nodes[node].parent = parent;
         }
-        is_set
+        can_set_parent
     }
 
-    /// Attaches each process whose parent is unknown to the first process of its tree
-    /// (`proc.tree`), if another alert has named that first process.
+    /// Attaches each process with an unknown parent to the root of its process tree (`proc.tree`),
+    /// if that root appears in another alert.
     fn bridge_gaps(&mut self) {
         for node in 0..self.nodes.len() {
             let Node { alert, process, .. } = self.nodes[node];
 
-            // `proc.tree` begins with the PID.
+            // `proc.tree` starts with the root's PID.
             let pid = alert.processes[0].tree.as_deref().and_then(|tree| {
                 tree.split(|c: char| !c.is_ascii_digit())
                     .next()?
@@ -130,14 +133,14 @@ impl<'a> Tree<'a> {
                 .and_then(|pid| self.by_pid.get(&(&*alert.sender.name, pid)))
                 .into_iter()
                 .flatten();
-            let first = same_pid
+            let root = same_pid
                 .copied()
                 .find(|other| self.nodes[*other].process.started_at <= process.started_at);
-            self.nodes[node].is_indirect = self.adopt(node, first);
+            self.nodes[node].is_indirect = self.try_set_parent(node, root);
         }
     }
 
-    /// Returns the processes in depth-first order, and for each node its position in that order.
+    /// Returns the processes in depth-first order, along with each node's position in that order.
     fn depth_first(mut self) -> (Vec<rest::Process>, Vec<usize>) {
         let mut children: HashMap<Option<usize>, Vec<usize>> = HashMap::new();
         for (index, node) in self.nodes.iter().enumerate() {
@@ -151,8 +154,8 @@ impl<'a> Tree<'a> {
         let mut processes = Vec::new();
         let mut positions = vec![0; self.nodes.len()];
 
-        // The roots are the children of `None`. A parent is visited before its children, so its
-        // position is known when they need it.
+        // Roots are stored under `None`. Parents are visited first, so their positions are known by
+        // the time their children need them.
         let mut stack = children.remove(&None).unwrap_or_default();
         while let Some(index) = stack.pop() {
             positions[index] = processes.len();
@@ -166,7 +169,7 @@ impl<'a> Tree<'a> {
                 alerts,
             } = &mut self.nodes[index];
 
-            // The start time is in nanoseconds, and is 0 if it is unknown.
+            // A start time of 0 means unknown.
             let started_at_ns = process.started_at.0;
             processes.push(rest::Process {
                 pid: process.pid,
@@ -193,37 +196,39 @@ mod tests {
     use tiercel_state::{AlertOutcome, Sender};
 
     use super::*;
-    use crate::resources::alerts::specific;
+    use crate::resources::alerts::strip_shared_ancestors;
     use crate::testing;
 
-    /// Builds the process tree of the first alert in `script`, and compares its drawing with
-    /// `expected`. Each line of the script is an alert, such as `shell@1 30 20.5`. That is the rule
-    /// `shell` in the tree of PID 1, caused by process 30, whose parent is process 20 with the
-    /// start time 5. The tree and the start times are optional.
+    /// Builds the process tree for the first alert in `script`, which has one alert per line, and
+    /// compares its rendering with `expected`.
     #[track_caller]
     fn check(script: &str, expected: Expect) {
         let alerts: Vec<_> = (1..)
             .zip(script.trim().lines())
             .map(|(number, line)| alert(number, line))
             .collect();
-        let (processes, process_of_alert) = build(&alerts[..1], alerts.iter());
-        let alerted = process_of_alert[0];
+        let (processes, alert_positions) = build(&alerts[..1], alerts.iter());
+        let primary_position = alert_positions[0];
 
-        // Each process gets one line, indented by its depth. `RULExCOUNT` stands for its alerts,
-        // `<` marks the process of the first alert, and `…` marks an indirect child.
+        // `RULExCOUNT` shows a process's alerts, `<` marks the first alert's process, and `…` marks
+        // an indirect child.
         let mut depths: Vec<usize> = Vec::new();
         let mut text = String::new();
         for (index, process) in processes.iter().enumerate() {
             depths.push(process.parent.map_or(0, |parent| depths[parent] + 1));
-            let mark = if alerted == Some(index) { " <" } else { "" };
+            let marker = if primary_position == Some(index) {
+                " <"
+            } else {
+                ""
+            };
             let alerts: String = process
                 .alerts
                 .iter()
-                .map(|counted| format!(" {}x{}", counted.rule, counted.count))
+                .map(|alert| format!(" {}x{}", alert.rule, alert.count))
                 .collect();
             let gap = if process.indirect { "… " } else { "" };
             text.push_str(&format!(
-                "{}{gap}{}{alerts}{mark}\n",
+                "{}{gap}{}{alerts}{marker}\n",
                 "  ".repeat(depths[index]),
                 process.command
             ));
@@ -231,10 +236,8 @@ mod tests {
         expected.assert_eq(&text);
     }
 
-    /// Creates an alert from a line such as `rule@1 30 20.5`. The first word is the rule,
-    /// optionally with `@` and the PID that identifies the process tree. The other words are the
-    /// alert's own process and then its ancestors, each as PID or `PID.START`, where START is a
-    /// start time.
+    /// Parses a line in the format `RULE[@ROOT_PID] PID[.START]...`, which lists the alert's
+    /// process followed by its ancestors.
     fn alert(number: u64, line: &str) -> HistoryAlert {
         let mut words = line.split_whitespace();
         let (rule, tree) = words
@@ -243,9 +246,9 @@ mod tests {
             .unwrap();
         let rule = rule.to_owned();
 
-        // Without a START, the PID serves as one. START counts in steps of two seconds, because
-        // start times within one second are treated as equal. Only the PID at the beginning of a
-        // tree's ID matters; the 7 after it is arbitrary.
+        // START defaults to the PID and is in two-second units, because start times within one
+        // second of each other compare equal. Only the tree ID's leading PID matters; the 7 is
+        // arbitrary.
         let processes = words.map(|word| {
             let (pid, start) = word.split_once('.').unwrap_or((word, word));
             ProcessSummary {
@@ -279,7 +282,7 @@ mod tests {
     }
 
     #[test]
-    fn tree_contains_ancestors_and_what_they_started() {
+    fn includes_ancestors_and_their_descendants() {
         check(
             "
             shell 50 30 20 1
@@ -301,7 +304,7 @@ mod tests {
     }
 
     #[test]
-    fn alert_below_the_known_ancestors_belongs_to_the_first_process_of_its_tree() {
+    fn attaches_truncated_ancestry_to_tree_root() {
         check(
             "
             deep@30 90 89 88
@@ -322,7 +325,7 @@ mod tests {
     }
 
     #[test]
-    fn reused_pid_is_another_process() {
+    fn distinguishes_reused_pids() {
         check(
             "
             a 50 20 1
@@ -337,7 +340,7 @@ mod tests {
     }
 
     #[test]
-    fn contradictory_processes_create_no_cycle() {
+    fn inconsistent_ancestry_does_not_create_cycle() {
         check(
             "
             a 50 20
@@ -353,10 +356,10 @@ mod tests {
     }
 
     #[test]
-    fn services_are_not_specific() {
+    fn strips_init_and_service() {
         let check = |line: &str, expected: usize| {
             assert_eq!(
-                specific(&alert(1, line).processes).len(),
+                strip_shared_ancestors(&alert(1, line).processes).len(),
                 expected,
                 "{line}"
             );

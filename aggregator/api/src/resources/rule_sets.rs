@@ -1,4 +1,4 @@
-//! Reads the descriptions that agents send of their rule sets.
+//! Parses the rule set descriptions sent by agents.
 
 use std::collections::BTreeMap;
 use std::io::{BufReader, Read as _};
@@ -8,20 +8,22 @@ use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use tiercel_state::RuleSet;
 
-/// Limit for the decompressed description of a rule set. The default rules need 500 KiB.
+/// Maximum decompressed size of a rule set description. The description of the built-in rules is
+/// 500 KiB.
 const DESCRIPTION_BYTES_MAX: u64 = 8 << 20;
 
-/// The words that introduce the advice in the description of a rule, as in the built-in rules.
+/// Marks the start of the advice in a rule's description, following the convention of the built-in
+/// rules.
 const ADVICE_HEADING: &str = "What to do:";
 
-/// The part of the description of a rule set that has the advice.
+/// The subset of a rule set description needed to extract advice.
 #[derive(Default, Deserialize)]
 struct Description {
-    rules: Vec<DescribedRule>,
+    rules: Vec<RuleDescription>,
 }
 
 #[derive(Deserialize)]
-struct DescribedRule {
+struct RuleDescription {
     info: Info,
 }
 
@@ -31,11 +33,11 @@ struct Info {
     description: String,
 }
 
-/// Returns what the rules of a set advise to do, each on one line, by the names of the rules. A set
-/// that cannot be parsed has no advice; the list of rules reports that error.
+/// Returns each rule's advice as a single line, keyed by rule name. Returns an empty map if the set
+/// can't be parsed, since listing the rules already reports that error.
 pub fn advice_by_rule(set: &RuleSet) -> BTreeMap<String, String> {
     let Description { rules } = parse(set).unwrap_or_default();
-    let advice = rules.into_iter().filter_map(|DescribedRule { info }| {
+    let advice = rules.into_iter().filter_map(|RuleDescription { info }| {
         let (_, advice) = info.description.split_once(ADVICE_HEADING)?;
         let line = Vec::from_iter(advice.split_whitespace()).join(" ");
         (!line.is_empty()).then_some((info.name, line))
@@ -43,8 +45,8 @@ pub fn advice_by_rule(set: &RuleSet) -> BTreeMap<String, String> {
     advice.collect()
 }
 
-/// Parses the parts of a description that the type `T` has.
+/// Decompresses a rule set's description and deserializes it as `T`.
 pub(crate) fn parse<T: DeserializeOwned>(set: &RuleSet) -> serde_json::Result<T> {
-    let text = GzDecoder::new(&*set.description).take(DESCRIPTION_BYTES_MAX);
-    serde_json::from_reader(BufReader::new(text))
+    let decoder = GzDecoder::new(&*set.description).take(DESCRIPTION_BYTES_MAX);
+    serde_json::from_reader(BufReader::new(decoder))
 }

@@ -1,4 +1,4 @@
-//! Runs searches of the history.
+//! Runs history searches.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -9,24 +9,25 @@ use tokio::task::spawn_blocking;
 
 use crate::{Api, ApiError};
 
-pub(crate) const STOPPING: ApiError = ApiError::Internal {
-    message: "the node is stopping",
+pub(crate) const SHUTTING_DOWN: ApiError = ApiError::Internal {
+    message: "this member is shutting down",
 };
 
-/// Stops a search when its request is dropped, because the client is gone.
-struct Cancel(Arc<AtomicBool>);
+/// Cancels a search when the client disconnects and its request is dropped.
+struct CancelOnDrop(Arc<AtomicBool>);
 
-impl Drop for Cancel {
+impl Drop for CancelOnDrop {
     fn drop(&mut self) {
         self.0.store(true, Ordering::Relaxed);
     }
 }
 
-/// Adds the status and the assignee of all listed incidents to a query, if its conditions or the
-/// `counted` fields use `status` or `assignee`. The history does not store these two fields.
-pub(crate) fn add_incidents(api: &Api, query: &mut Query, counted: &[String]) {
-    let is_needed =
-        |name: &str| query.filter.tests(name) || counted.iter().any(|field| field == name);
+/// Attaches the status and assignee of every listed incident to `query`, if its conditions or
+/// `facet_fields` need them. The history doesn't store these two fields.
+pub(crate) fn add_incidents(api: &Api, query: &mut Query, facet_fields: &[String]) {
+    let is_needed = |name: &str| {
+        query.filter.uses_field(name) || facet_fields.iter().any(|field| field == name)
+    };
     if !is_needed("status") && !is_needed("assignee") {
         return;
     }
@@ -44,7 +45,7 @@ pub(crate) fn add_incidents(api: &Api, query: &mut Query, counted: &[String]) {
     query.filter.incidents = Arc::new(incidents);
 }
 
-/// Runs a search on a thread where blocking is permitted.
+/// Runs a search on the blocking thread pool.
 pub(crate) async fn run<T: Send + 'static>(
     api: &Api,
     query: Query,
@@ -53,7 +54,7 @@ pub(crate) async fn run<T: Send + 'static>(
     run_in(api, api.backend.clone(), query, search).await
 }
 
-/// Like [`run`], but in the given backend. Callers that need only new alerts pass the local
+/// Like [`run`], but uses the given backend. Callers that need only recent alerts pass the local
 /// history.
 pub(crate) async fn run_in<T: Send + 'static>(
     api: &Api,
@@ -65,24 +66,28 @@ pub(crate) async fn run_in<T: Send + 'static>(
         add_incidents(api, &mut query, &[]);
     }
 
-    // Use a new cancellation flag: a cloned query shares the flag of an earlier search, which was
-    // set when that search ended.
-    query.cancelled = Arc::default();
-    let _cancel = Cancel(Arc::clone(&query.cancelled));
+    // Use a fresh cancellation flag. A cloned query shares its flag with an earlier search, which
+    // set it on completion.
+    query.canceled = Arc::default();
+    let _cancel = CancelOnDrop(Arc::clone(&query.canceled));
 
-    let permit = backend.permits().acquire().await.map_err(|_| STOPPING)?;
+    let permit = backend
+        .permits()
+        .acquire()
+        .await
+        .map_err(|_| SHUTTING_DOWN)?;
     let search = move || {
-        // A cancelled search keeps its permit until it has stopped.
+        // A canceled search holds its permit until it actually stops.
         let _permit = permit;
         backend.catch_up();
         search(&*backend, &query)
     };
-    Ok(spawn_blocking(search).await.map_err(|_| STOPPING)??)
+    Ok(spawn_blocking(search).await.map_err(|_| SHUTTING_DOWN)??)
 }
 
-/// Returns the end of the searched period.
-pub(crate) fn end(api: &Api, query: &Query, now: UnixMillis) -> UnixMillis {
-    // The clock of the leader can be ahead.
+/// Returns the end of the query's time range.
+pub(crate) fn end_time(api: &Api, query: &Query, now: UnixMillis) -> UnixMillis {
+    // The leader's clock may be ahead of ours.
     let newest = api
         .history
         .head()

@@ -1,4 +1,4 @@
-//! Converts the enums of the cluster to the enums of the REST API.
+//! Conversions from internal types to their REST API equivalents.
 
 use tiercel_alert::{OriginKind, Priority};
 use tiercel_rest as rest;
@@ -8,7 +8,7 @@ use tiercel_state::{
 };
 use tiercel_tls::ClientRole;
 
-use crate::node::inputs::RejectionReason;
+use crate::member::inputs::RejectionReason;
 
 pub(crate) fn priority(priority: Priority) -> rest::Priority {
     match priority {

@@ -1,4 +1,4 @@
-//! Files of the web UI, and the security headers of all responses.
+//! The web UI's static files, and the security headers added to every response.
 
 use std::collections::BTreeMap;
 use std::io::Write;
@@ -21,7 +21,7 @@ use crate::ApiError;
 /// Built by `npm run build` in `aggregator/web`.
 static FILES: Dir<'_> = include_dir!("$CARGO_MANIFEST_DIR/../web/dist");
 
-/// The files of the web UI compressed with gzip, by path. Fonts are already compressed.
+/// Gzip-compressed assets, by path. Fonts are skipped because they are already compressed.
 static COMPRESSED: LazyLock<BTreeMap<&str, Bytes>> = LazyLock::new(|| {
     let files = FILES
         .get_dir("assets")
@@ -34,13 +34,13 @@ static COMPRESSED: LazyLock<BTreeMap<&str, Bytes>> = LazyLock::new(|| {
         .collect()
 });
 
-/// Permits only files of this server, no inline scripts and no frames: alerts contain text chosen
-/// by attackers.
+/// Alerts contain attacker-controlled text, so allow only same-origin resources, with no inline
+/// scripts or frames.
 const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; font-src 'self'; \
                       connect-src 'self'; img-src 'self'; base-uri 'none'; form-action 'none'; \
                       frame-ancestors 'none'";
 
-/// Adds the security headers that a response does not set itself.
+/// Adds any security headers that the response doesn't already have.
 pub(crate) async fn add_security_headers(mut response: Response) -> Response {
     let defaults = [
         (CONTENT_SECURITY_POLICY, POLICY),
@@ -56,8 +56,8 @@ pub(crate) async fn add_security_headers(mut response: Response) -> Response {
     response
 }
 
-/// Serves the files of the web UI, and its page for all other paths outside of the API. These files
-/// contain no data, so they need no permission.
+/// Serves the web UI's assets, falling back to `index.html` for any other non-API path. These files
+/// contain no cluster data, so they are public.
 pub(crate) async fn serve(request: Parts) -> Result<Response, ApiError> {
     let path = request.uri.path();
     if request.method != Method::GET || path.starts_with("/api/") {
@@ -73,19 +73,19 @@ pub(crate) async fn serve(request: Parts) -> Result<Response, ApiError> {
     }
 }
 
-/// Returns the page with the relative path to its files, so that a proxy can serve the UI below any
-/// path.
+/// Returns `index.html` with asset URLs made relative to `path`, so that a proxy can serve the UI
+/// under any prefix.
 fn page(path: &str) -> String {
     let html = FILES
         .get_file("index.html")
         .and_then(|file| file.contents_utf8())
-        .expect("the UI has a page");
+        .expect("`index.html` is embedded in the binary");
     let up = "../".repeat(path.matches('/').count().saturating_sub(1));
     html.replace("\"./", &format!("\"./{up}"))
 }
 
-/// Returns a file of the web UI. Its name contains a digest of its content, so browsers can keep
-/// it.
+/// Serves an asset. Asset filenames contain a content hash, so browsers can cache them
+/// indefinitely.
 fn asset(path: &str, content: &'static [u8], accepts_gzip: bool) -> Response {
     let content_type = match path.rsplit('.').next() {
         Some("js") => "text/javascript; charset=utf-8",
@@ -108,7 +108,6 @@ fn asset(path: &str, content: &'static [u8], accepts_gzip: bool) -> Response {
     }
 }
 
-/// Whether the client can decompress the response.
 pub(crate) fn accepts_gzip(request: &Parts) -> bool {
     request
         .headers
@@ -123,7 +122,7 @@ fn compress(path: &str) -> Option<Bytes> {
     encoder.finish().ok().map(Bytes::from)
 }
 
-/// Returns the error for a request that matches no route.
+/// Returns the error for a request that doesn't match any route.
 pub(crate) async fn no_route(request: Parts) -> ApiError {
     if request.method == Method::GET {
         ApiError::NotFound {

@@ -1,4 +1,4 @@
-//! Whether a request waits until this member has the latest state.
+//! Read consistency: whether a request waits for this member to catch up with the leader.
 
 use schemars::JsonSchema;
 use serde::Deserialize;
@@ -7,27 +7,27 @@ use crate::{Api, ApiError};
 
 #[derive(Debug, Clone, Copy, Default, Deserialize, JsonSchema)]
 pub(crate) struct Consistency {
-    /// `linearizable` includes everything that was committed before the request. `stale` returns
-    /// the state of this member without contacting the leader.
+    /// `linearizable` reflects everything committed before the request. `stale` returns this
+    /// member's local state without contacting the leader.
     #[serde(default)]
-    consistency: Wanted,
+    consistency: ConsistencyLevel,
 }
 
 #[derive(Debug, Clone, Copy, Default, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 #[schemars(rename = "Consistency")]
-enum Wanted {
+enum ConsistencyLevel {
     #[default]
     Linearizable,
     Stale,
 }
 
 impl Consistency {
-    /// Waits until the member can respond.
+    /// Waits until the local state satisfies the requested consistency level.
     pub(crate) async fn wait(self, api: &Api) -> Result<(), ApiError> {
         match self.consistency {
-            Wanted::Linearizable => Ok(api.operations.catch_up().await?),
-            Wanted::Stale => Ok(()),
+            ConsistencyLevel::Linearizable => Ok(api.operations.catch_up().await?),
+            ConsistencyLevel::Stale => Ok(()),
         }
     }
 }

@@ -1,5 +1,5 @@
-//! Endpoints: a route, its permission, and an OpenAPI description that is derived from the types of
-//! its handler.
+//! An endpoint combines a route, its permission, and an OpenAPI description derived from the
+//! handler's signature.
 
 use std::marker::PhantomData;
 use std::sync::Arc;
@@ -19,23 +19,23 @@ use super::extract::{Json, Path, RawBody, UrlQuery};
 use crate::auth::{Permission, Principal};
 use crate::{Api, ApiError};
 
-/// One route.
+/// A route and its metadata.
 pub(crate) struct Endpoint {
     pub(crate) method: Method,
     pub(crate) path: &'static str,
     pub(crate) tag: &'static str,
     pub(crate) summary: &'static str,
     pub(crate) permission: Permission,
-    /// Whether users with a scope can use the route, because it shows no alerts outside of the
-    /// scope.
-    pub(crate) obeys_scope: bool,
+    /// Whether the route is available to scoped users. If so, it must not expose alerts outside the
+    /// caller's scope.
+    pub(crate) enforces_scope: bool,
     pub(crate) is_paged: bool,
     pub(crate) describe: fn(&mut Operation<'_>),
     pub(crate) route: MethodRouter<Arc<Api>>,
 }
 
-/// Creates a route that the OpenAPI document describes. Changing the summary breaks generated
-/// clients, which name a function after it: `List alerts` becomes `listAlerts`.
+/// Creates a route that appears in the OpenAPI document. Changing the summary breaks generated
+/// clients, which derive function names from it: `List alerts` becomes `listAlerts`.
 pub(crate) fn route<F, Extractors, Arguments>(
     method: Method,
     path: &'static str,
@@ -50,13 +50,13 @@ where
     Endpoint {
         summary,
         describe: F::describe,
-        ..Endpoint::compatible(method, path, permission, handler)
+        ..Endpoint::compat(method, path, permission, handler)
     }
 }
 
 impl Endpoint {
-    /// Creates a route of another program's API, which our OpenAPI document does not describe.
-    pub(crate) fn compatible<F, Extractors>(
+    /// Creates a third-party compatibility route, which doesn't appear in the OpenAPI document.
+    pub(crate) fn compat<F, Extractors>(
         method: Method,
         path: &'static str,
         permission: Permission,
@@ -66,7 +66,8 @@ impl Endpoint {
         F: Handler<Extractors, Arc<Api>>,
         Extractors: 'static,
     {
-        let filter = MethodFilter::try_from(method.clone()).expect("all routes use common methods");
+        let filter =
+            MethodFilter::try_from(method.clone()).expect("all routes use standard HTTP methods");
         let route = on(filter, handler);
 
         Self {
@@ -75,22 +76,22 @@ impl Endpoint {
             tag: "",
             summary: "",
             permission,
-            obeys_scope: false,
+            enforces_scope: false,
             is_paged: false,
             describe: |_| {},
             route,
         }
     }
 
-    /// Permits the route to users who may see only some alerts.
-    pub(crate) fn obeying_scope(self) -> Self {
+    /// Makes the route available to scoped users. The handler must enforce the scope.
+    pub(crate) fn scope_aware(self) -> Self {
         Self {
-            obeys_scope: true,
+            enforces_scope: true,
             ..self
         }
     }
 
-    /// Documents that a search has `limit` and `cursor`.
+    /// Documents the `limit` and `cursor` pagination parameters.
     pub(crate) fn paged(self) -> Self {
         Self {
             is_paged: true,
@@ -99,51 +100,51 @@ impl Endpoint {
     }
 }
 
-/// A response that is already serialized, with the type `T` of its JSON document.
-pub(crate) struct Text<T>(String, PhantomData<T>);
+/// A pre-serialized JSON response whose schema is `T`.
+pub(crate) struct RawJson<T>(String, PhantomData<T>);
 
-impl<T> Text<T> {
+impl<T> RawJson<T> {
     pub(crate) fn new(text: String) -> Self {
         Self(text, PhantomData)
     }
 }
 
-impl<T> IntoResponse for Text<T> {
+impl<T> IntoResponse for RawJson<T> {
     fn into_response(self) -> Response {
         ([(CONTENT_TYPE, "application/json")], self.0).into_response()
     }
 }
 
-/// A JSON document of the type `T` that changes only with the release, so that clients can keep it.
-pub(crate) struct Constant<T>(Response, PhantomData<T>);
+/// A JSON response that changes only between releases, so clients can cache it.
+pub(crate) struct Cacheable<T>(Response, PhantomData<T>);
 
-impl<T: Serialize> Constant<T> {
-    /// Responds with the document, or with 304 if the request shows that the client has it.
+impl<T: Serialize> Cacheable<T> {
+    /// Responds with the document, or with 304 if the client's ETag matches.
     pub(crate) fn new(document: &T, request: &Parts) -> Self {
-        let body = serde_json::to_string(document).expect("a document has text keys");
+        let body = serde_json::to_string(document).expect("all map keys are strings");
         let tag = format!("\"{:08x}\"", crc32fast::hash(body.as_bytes()));
 
-        // The header can list several tags, and a proxy that compresses marks them as weak.
-        let mut known = request.headers.get_all(IF_NONE_MATCH).iter();
-        let is_known = known.any(|tags| tags.to_str().is_ok_and(|tags| tags.contains(&tag)));
+        // The header can list multiple ETags, and a compressing proxy marks them as weak.
+        let mut client_tags = request.headers.get_all(IF_NONE_MATCH).iter();
+        let is_cached = client_tags.any(|tags| tags.to_str().is_ok_and(|tags| tags.contains(&tag)));
 
         let headers = [(ETAG, tag.as_str()), (CACHE_CONTROL, "no-cache")];
-        let response = if is_known {
+        let response = if is_cached {
             (StatusCode::NOT_MODIFIED, headers).into_response()
         } else {
-            (headers, Text::<T>::new(body)).into_response()
+            (headers, RawJson::<T>::new(body)).into_response()
         };
         Self(response, PhantomData)
     }
 }
 
-impl<T> IntoResponse for Constant<T> {
+impl<T> IntoResponse for Cacheable<T> {
     fn into_response(self) -> Response {
         self.0
     }
 }
 
-/// Request and response of a handler.
+/// The request and response schemas for a handler.
 pub(crate) struct Operation<'a> {
     pub(super) requests: &'a mut SchemaGenerator,
     pub(super) responses: &'a mut SchemaGenerator,
@@ -151,9 +152,9 @@ pub(crate) struct Operation<'a> {
     pub(super) path: Option<Schema>,
     /// Schemas of objects whose properties are the query parameters.
     pub(super) queries: Vec<Schema>,
-    /// JSON body of the request.
+    /// The schema of the JSON request body.
     pub(super) body: Option<Schema>,
-    /// Media types and schemas of the response; none for a redirect.
+    /// The response's media types and schemas. Empty for a redirect.
     pub(super) content: Vec<(&'static str, Schema)>,
 }
 
@@ -168,7 +169,7 @@ impl Operation<'_> {
     }
 }
 
-/// Adds an argument or the result of a handler to its description.
+/// Adds a handler argument or return type to the OpenAPI operation.
 pub(crate) trait Describe {
     fn describe(_: &mut Operation<'_>) {}
 }
@@ -201,7 +202,7 @@ impl<T: JsonSchema> Describe for Json<T> {
     }
 }
 
-/// A signed body in the format of another program.
+/// A signed body in a third-party format.
 impl Describe for RawBody {
     fn describe(operation: &mut Operation<'_>) {
         operation.body = Some(json_schema!({"type": "object"}));
@@ -226,24 +227,25 @@ macro_rules! describe_json {
         })+
     };
 }
-describe_json!(Json<T>, Text<T>, WithCookie<T>, Constant<T>);
+describe_json!(Json<T>, RawJson<T>, WithCookie<T>, Cacheable<T>);
 
-/// A handler whose arguments and result all implement [`Describe`]. `Arguments` is their tuple.
+/// A handler whose argument and return types all implement [`Describe`]. `Arguments` is the tuple
+/// of argument types.
 pub(crate) trait DescribeHandler<Arguments> {
     fn describe(operation: &mut Operation<'_>);
 }
 
 macro_rules! describe_handler {
     ($($argument:ident)*) => {
-        impl<F, Responding, $($argument),*> DescribeHandler<($($argument,)*)> for F
+        impl<F, Fut, $($argument),*> DescribeHandler<($($argument,)*)> for F
         where
-            F: Fn($($argument),*) -> Responding,
-            Responding: Future<Output: Describe>,
+            F: Fn($($argument),*) -> Fut,
+            Fut: Future<Output: Describe>,
             $($argument: Describe,)*
         {
             fn describe(operation: &mut Operation<'_>) {
                 $($argument::describe(operation);)*
-                Responding::Output::describe(operation);
+                Fut::Output::describe(operation);
             }
         }
     };
@@ -255,7 +257,7 @@ describe_handler!(A B C);
 describe_handler!(A B C D);
 describe_handler!(A B C D E);
 
-/// A JSON document, and a cookie to set.
+/// A JSON response that also sets a cookie.
 pub(crate) struct WithCookie<T>(pub(crate) T, pub(crate) String);
 
 impl<T: Serialize> IntoResponse for WithCookie<T> {

@@ -1,5 +1,5 @@
-//! The arguments that handlers take from a request. Unlike those of axum, they fail with an
-//! [`ApiError`], and they read bodies within the limits of the server.
+//! Request extractors. Unlike axum's, they fail with an [`ApiError`] and enforce the server's body
+//! limits.
 
 use axum::extract::{FromRequest, FromRequestParts, Request};
 use axum::http::request::Parts;
@@ -11,12 +11,12 @@ use tiercel_http_server::read_body;
 use crate::ApiError;
 use crate::content_type::is_json;
 
-/// The limit for the body of a request. The largest ones are alerts for `/routes/test`.
+/// Maximum request body size. The largest bodies are alerts posted to `/routes/test`.
 const BODY_BYTES_MAX: usize = 256 << 10;
 
-const JSON_HINT: &str = "JSON with content-type application/json";
+const JSON_HINT: &str = "send JSON with Content-Type application/json";
 
-/// The parameters in the path of a request: one value, or a tuple.
+/// Extracts path parameters as a single value or a tuple.
 pub(crate) struct Path<T>(pub(crate) T);
 
 impl<T: DeserializeOwned + Send, S: Send + Sync> FromRequestParts<S> for Path<T> {
@@ -30,7 +30,7 @@ impl<T: DeserializeOwned + Send, S: Send + Sync> FromRequestParts<S> for Path<T>
     }
 }
 
-/// The parameters after the `?` in the URL of a request.
+/// Extracts query string parameters.
 pub(crate) struct UrlQuery<T>(pub(crate) T);
 
 impl<T: DeserializeOwned, S: Sync> FromRequestParts<S> for UrlQuery<T> {
@@ -50,7 +50,7 @@ fn invalid_parameter(message: String) -> ApiError {
     }
 }
 
-/// The body of a request as it was sent.
+/// Extracts the unparsed request body.
 pub(crate) struct RawBody(pub(crate) Vec<u8>);
 
 impl<S: Sync> FromRequest<S> for RawBody {
@@ -64,7 +64,7 @@ impl<S: Sync> FromRequest<S> for RawBody {
     }
 }
 
-/// A JSON document in the body of a request or a response.
+/// A JSON request or response body.
 pub(crate) struct Json<T>(pub(crate) T);
 
 impl<T: DeserializeOwned, S: Sync> FromRequest<S> for Json<T> {

@@ -1,4 +1,4 @@
-//! What all handlers need: descriptions of routes, parameters, limits, readiness and static files.
+//! HTTP plumbing: route descriptions, parameter parsing, limits, readiness and static files.
 
 pub(crate) mod assets;
 pub(crate) mod body;

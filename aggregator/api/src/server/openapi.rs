@@ -10,31 +10,34 @@ use tiercel_rest as rest;
 use super::endpoint::{Endpoint, Operation};
 use crate::auth::Permission;
 
-/// Descriptions of path parameters. The key is the end of the path up to and including the
-/// parameter.
+/// Path parameter descriptions, keyed by a path fragment that ends with the parameter.
 const PATH_PARAMETERS: [(&str, &str); 11] = [
-    ("/agent-tokens/{id}", "ID of the token."),
-    ("/agents/{name}", "Name in the certificate of the agent."),
-    ("/alerts/{id}", "ID of the alert."),
-    ("/incidents/{id}", "ID of the incident."),
-    ("/members/{member}", "ID of the member."),
-    ("/receivers/{name}", "Name of the receiver."),
-    ("/rule-bundles/{version}", "Version of the bundle."),
-    ("/rules/{name}", "Name of the rule."),
-    ("/tokens/{user}", "Name of the user."),
-    ("/tokens/{user}/{name}", "Name of the token."),
-    ("/users/{name}", "Name of the user."),
+    ("/agent-tokens/{id}", "The token ID."),
+    (
+        "/agents/{name}",
+        "The agent name, as it appears in the agent's certificate.",
+    ),
+    ("/alerts/{id}", "The alert ID."),
+    ("/incidents/{id}", "The incident ID."),
+    ("/members/{member}", "The member ID."),
+    ("/receivers/{name}", "The receiver name."),
+    ("/rule-bundles/{version}", "The bundle version."),
+    ("/rules/{name}", "The rule name."),
+    ("/tokens/{user}", "The username."),
+    ("/tokens/{user}/{name}", "The token name."),
+    ("/users/{name}", "The username."),
 ];
 
-/// Returns the document for these routes.
+/// Generates the OpenAPI document for `endpoints`.
 pub(crate) fn document(prefix: &str, endpoints: Vec<Endpoint>) -> Map<String, Value> {
     let settings = SchemaSettings::draft2020_12().with(|settings| {
         settings.meta_schema = None;
         settings.definitions_path = "/components/schemas".into();
     });
 
-    // Requests and responses have separate generators, because the schema of a type differs for
-    // reading and writing. Each collects the definitions of the types that it has seen.
+    // Requests and responses need separate generators, because a type's schema differs between
+    // deserialization and serialization. Each generator collects definitions for the types it
+    // encounters.
     let mut requests = settings
         .clone()
         .for_deserialize()
@@ -61,7 +64,7 @@ pub(crate) fn document(prefix: &str, endpoints: Vec<Endpoint>) -> Map<String, Va
 
     let document = json!({
         "openapi": "3.1.0",
-        // Relative to this document, so that it also holds behind a proxy that adds a path.
+        // Use a relative URL so that it works behind a proxy that adds a path prefix.
         "servers": [{"url": "../.."}],
         "info": {"title": "Tiercel", "version": env!("CARGO_PKG_VERSION")},
         "paths": paths,
@@ -77,8 +80,8 @@ pub(crate) fn document(prefix: &str, endpoints: Vec<Endpoint>) -> Map<String, Va
     serde_json::from_value(document).expect("the document is an object")
 }
 
-/// Removes the default value from a schema. Responses contain all fields; their defaults exist only
-/// so that clients can read the responses of another release.
+/// Removes the default value from a schema. Responses always include every field. The defaults
+/// exist only so that clients can parse responses from other releases.
 fn remove_default(schema: &mut Schema) {
     schema.remove("default");
 }
@@ -99,8 +102,8 @@ fn name_variants(union: &str, schema: &mut Value) {
     }
 }
 
-/// Removes `null` and the default from the schema of an optional input, which a client simply
-/// leaves out. Code generators would otherwise turn the value into a union, or require it.
+/// Removes `null` and the default from an optional input's schema, since clients can simply omit
+/// the input. Code generators would otherwise turn it into a union or make it required.
 fn simplify_input(schema: &mut Schema) {
     remove_default(schema);
     if let Some([kind, null]) = schema
@@ -111,18 +114,18 @@ fn simplify_input(schema: &mut Schema) {
     {
         schema.insert("type".to_owned(), kind.clone());
     }
-    if let Some([named, null]) = schema
+    if let Some([reference, null]) = schema
         .get("anyOf")
         .and_then(Value::as_array)
         .map(Vec::as_slice)
         && null["type"] == "null"
     {
-        schema.insert("$ref".to_owned(), named["$ref"].clone());
+        schema.insert("$ref".to_owned(), reference["$ref"].clone());
         schema.remove("anyOf");
     }
 }
 
-/// Returns the description of one route for the document: parameters, body and responses.
+/// Builds the OpenAPI operation for a route: its parameters, request body and responses.
 fn operation(
     endpoint: &Endpoint,
     path: &str,
@@ -132,10 +135,10 @@ fn operation(
     let error =
         json!({"application/json": {"schema": responses.subschema_for::<rest::ErrorResponse>()}});
 
-    // Every POST needs a JSON body, even an empty one, because a form on another site cannot send
+    // Every POST requires a JSON body, even if it is empty, because cross-site forms can't send
     // JSON.
     let body = (endpoint.method == Method::POST).then(|| requests.subschema_for::<rest::Empty>());
-    let mut described = Operation {
+    let mut schemas = Operation {
         requests,
         responses,
         path: None,
@@ -144,17 +147,17 @@ fn operation(
         content: Vec::new(),
     };
 
-    // The types of the handler's arguments and result fill in the parameters, body and content.
-    (endpoint.describe)(&mut described);
+    // Derive the parameters, body and content from the handler's signature.
+    (endpoint.describe)(&mut schemas);
     if endpoint.is_paged {
-        described.add_query::<rest::PageQuery>();
+        schemas.add_query::<rest::PageQuery>();
     }
 
-    // A handler that describes no content responds with a redirect.
-    let content: Map<_, _> = described
+    // A handler with no response content is a redirect.
+    let content: Map<_, _> = schemas
         .content
         .iter()
-        .map(|(kind, schema)| ((*kind).to_owned(), json!({"schema": schema})))
+        .map(|(media_type, schema)| ((*media_type).to_owned(), json!({"schema": schema})))
         .collect();
     let (status, success) = if content.is_empty() {
         ("303", json!({"description": "Redirect"}))
@@ -162,22 +165,22 @@ fn operation(
         ("200", json!({"description": "Success", "content": content}))
     };
 
-    let mut parameters = path_parameters(path, described.path);
-    parameters.extend(query_parameters(described.queries));
+    let mut parameters = path_parameters(path, schemas.path);
+    parameters.extend(query_parameters(schemas.queries));
     let mut operation = json!({
         "operationId": operation_id(endpoint.summary),
         "summary": endpoint.summary,
         "tags": [endpoint.tag],
-        "description": format!("Requires role {}.", endpoint.permission.role()),
+        "description": format!("Requires the {} role.", endpoint.permission.role()),
         "parameters": parameters,
         "responses": {status: success, "default": {"description": "Error", "content": error}},
     });
 
     if endpoint.permission == Permission::Public {
-        operation["description"] = "Requires no authentication.".into();
+        operation["description"] = "Does not require authentication.".into();
         operation["security"] = json!([]);
     }
-    if let Some(schema) = described.body {
+    if let Some(schema) = schemas.body {
         operation["requestBody"] =
             json!({"required": true, "content": {"application/json": {"schema": schema}}});
     }
@@ -199,13 +202,13 @@ fn path_parameters(path: &str, schema: Option<Schema>) -> Vec<Value> {
     let mut parameters = Vec::new();
     for (index, (end, _)) in path.match_indices('}').enumerate() {
         // The path up to and including this parameter, such as `/api/v1/alerts/{id}`.
-        let start = &path[..=end];
+        let prefix = &path[..=end];
         let description = PATH_PARAMETERS
             .iter()
-            .find(|(suffix, _)| start.ends_with(suffix))
+            .find(|(suffix, _)| prefix.ends_with(suffix))
             .map(|(_, text)| text);
         parameters.push(json!({
-            "name": start.trim_end_matches('}').rsplit('{').next(),
+            "name": prefix.trim_end_matches('}').rsplit('{').next(),
             "in": "path",
             "required": true,
             "description": description,

@@ -1,4 +1,4 @@
-//! Parameters of a search.
+//! Search parameter parsing.
 
 use std::collections::BTreeMap;
 use std::str::FromStr;
@@ -16,7 +16,7 @@ use crate::ApiError;
 /// Default number of alerts per page.
 const LIMIT_DEFAULT: usize = 100;
 
-/// Limit for the alerts per page. This many alerts have about 2 MiB.
+/// Maximum number of alerts per page. A full page is about 2 MiB.
 const LIMIT_MAX: usize = 1000;
 
 /// Parameters that select alerts.
@@ -34,27 +34,26 @@ const NAMES: [&str; 11] = [
     "after",
 ];
 
-/// Parameters that select a page of a list.
+/// Pagination parameters.
 const PAGE_NAMES: [&str; 2] = ["limit", "cursor"];
 
-/// Limit for the matchers of a search.
+/// Maximum number of matchers per search.
 const MATCHERS_MAX: usize = 32;
 
-/// Parses the parameters of a search. Empty parameters are ignored, because forms send them. The
-/// parameters named in `others` are ignored too, because the caller reads them. The search is
-/// limited to `scope`, which is the scope of the sender.
+/// Parses search parameters into a query restricted to `scope`. Skips empty parameters, which HTML
+/// forms send, and the parameters in `extra_names`, which the caller handles itself.
 pub(crate) fn parse(
     pairs: Vec<(String, String)>,
-    others: &[&str],
+    extra_names: &[&str],
     now: UnixMillis,
     scope: Option<SearchCondition>,
 ) -> Result<Query, ApiError> {
-    // The parameter `match` can be repeated, so it is read apart from the others.
+    // `match` can be repeated, so parse it separately.
     let matcher_conditions = conditions(&matchers(&pairs)?)?;
     let pairs = pairs
         .into_iter()
-        .filter(|(name, _)| name != "match" && !others.contains(&name.as_str()));
-    let mut parameters = Parameters::new(pairs, &[&NAMES, others].concat())?;
+        .filter(|(name, _)| name != "match" && !extra_names.contains(&name.as_str()));
+    let mut parameters = Parameters::new(pairs, &[&NAMES, extra_names].concat())?;
 
     let conditions = [
         scope,
@@ -76,24 +75,24 @@ pub(crate) fn parse(
                 .collect(),
             ..Filter::default()
         },
-        since: parameters.take("since", |text| parse_moment(text, now))?,
-        until: parameters.take("until", |text| parse_moment(text, now))?,
+        since: parameters.take("since", |text| parse_time_or_age(text, now))?,
+        until: parameters.take("until", |text| parse_time_or_age(text, now))?,
         after: parameters.take("after", FromStr::from_str)?,
         ..Query::default()
     })
 }
 
-/// Like [`parse`], for a list with pages. Other requests reject `limit` and `cursor`, which would
-/// have no effect.
+/// Like [`parse`], but also accepts `limit` and `cursor`. Unpaginated endpoints reject these
+/// parameters instead of silently ignoring them.
 pub(crate) fn parse_page(
     pairs: Vec<(String, String)>,
-    others: &[&str],
+    extra_names: &[&str],
     now: UnixMillis,
     scope: Option<SearchCondition>,
 ) -> Result<Query, ApiError> {
     let names: Vec<_> = PAGE_NAMES
         .into_iter()
-        .filter(|name| !others.contains(name))
+        .filter(|name| !extra_names.contains(name))
         .collect();
     let page_pairs = pairs
         .iter()
@@ -103,11 +102,11 @@ pub(crate) fn parse_page(
     Ok(Query {
         cursor: page.take("cursor", FromStr::from_str)?,
         limit: page.take("limit", parse_limit)?.unwrap_or(LIMIT_DEFAULT),
-        ..parse(pairs, &[&names, others].concat(), now, scope)?
+        ..parse(pairs, &[&names, extra_names].concat(), now, scope)?
     })
 }
 
-/// The parameters of a request that have not been parsed yet, by name.
+/// The request parameters that haven't been parsed yet, by name.
 struct Parameters(BTreeMap<String, String>);
 
 impl Parameters {
@@ -118,10 +117,14 @@ impl Parameters {
         let mut map = BTreeMap::new();
         for (name, value) in pairs {
             if !names.contains(&name.as_str()) {
-                return Err(unknown(&name, names));
+                return Err(unknown_parameter(&name, names));
             }
             if map.contains_key(&name) {
-                return Err(ApiError::parameter(&name, "set twice", "set it once"));
+                return Err(ApiError::parameter(
+                    &name,
+                    "specified more than once",
+                    "remove the duplicate",
+                ));
             }
             map.insert(name, value);
         }
@@ -159,33 +162,37 @@ impl Parameters {
     }
 }
 
-fn unknown(name: &str, names: &[&str]) -> ApiError {
+fn unknown_parameter(name: &str, names: &[&str]) -> ApiError {
     let nearest = names.iter().max_by(|left, right| {
         strsim::jaro_winkler(left, name).total_cmp(&strsim::jaro_winkler(right, name))
     });
-    let nearest = nearest.expect("there are names");
-    let hint = format!("did you mean {nearest}? known are: {}", names.join(", "));
+    let nearest = nearest.expect("`names` is not empty");
+    let hint = format!(
+        "did you mean {nearest}? valid parameters: {}",
+        names.join(", ")
+    );
     ApiError::parameter(name, "no such parameter", hint)
 }
 
 fn hint(name: &str) -> &'static str {
     match name {
         "priority" => {
-            "one of emergency, alert, critical, error, warning, notice, informational, debug: \
-             that one and all worse"
+            "use emergency, alert, critical, error, warning, notice, informational or debug; more \
+             severe priorities also match"
         }
         "since" | "until" => {
-            "an RFC 3339 time such as 2026-01-31T12:00:00Z, or an age such as 15m, 24h or 7days"
+            "use an RFC 3339 timestamp such as 2026-01-31T12:00:00Z, or a duration such as 15m, \
+             24h or 7days"
         }
-        "limit" => "a number from 1 to 1000",
-        "cursor" => "next_cursor of the previous page",
-        "after" => "head of an earlier response",
-        "fingerprint" => "32 hexadecimal digits, as alerts show it",
-        _ => "* stands for any text in rule, hostname and source",
+        "limit" => "use a number from 1 to 1000",
+        "cursor" => "use the `next_cursor` field from the previous page",
+        "after" => "use the `head` field from a previous response",
+        "fingerprint" => "use the 32 hexadecimal digits from an alert's `fingerprint` field",
+        _ => "use * as a wildcard in rule, hostname and source",
     }
 }
 
-/// Checks the name of a field whose values are requested.
+/// Checks that `name` is a known field.
 pub(crate) fn check_field(parameter: &'static str, name: &str) -> Result<(), ApiError> {
     match label::hint(name).filter(|_| !is_property(name)) {
         Some(hint) => Err(ApiError::parameter(
@@ -197,42 +204,43 @@ pub(crate) fn check_field(parameter: &'static str, name: &str) -> Result<(), Api
     }
 }
 
-/// Parses `match`, the only parameter that can be repeated. An alert must match all of them.
+/// Parses `match`, the only repeatable parameter. An alert must satisfy all the matchers.
 pub(crate) fn matchers(pairs: &[(String, String)]) -> Result<Vec<Matcher>, ApiError> {
     let pairs: Vec<_> = pairs.iter().filter(|(name, _)| name == "match").collect();
-    let expected = format!(
-        "at most {MATCHERS_MAX} such as proc.name = cat, user.uid < 1000 or rule =~ \"Read.*\""
+    let usage_hint = format!(
+        "use up to {MATCHERS_MAX} matchers, such as proc.name = cat, user.uid < 1000 or rule =~ \
+         \"Read.*\""
     );
     if pairs.len() > MATCHERS_MAX {
         return Err(ApiError::parameter(
             "match",
-            format!("given {} times", pairs.len()),
-            expected,
+            format!("specified {} times", pairs.len()),
+            usage_hint,
         ));
     }
 
-    let texts = pairs
+    let values = pairs
         .iter()
         .map(|(_, text)| text.trim())
         .filter(|text| !text.is_empty());
     let parse = |text| {
-        Matcher::parse(text).map_err(|error| ApiError::parameter("match", error, expected.as_str()))
+        Matcher::parse(text)
+            .map_err(|error| ApiError::parameter("match", error, usage_hint.as_str()))
     };
-    texts.map(parse).collect()
+    values.map(parse).collect()
 }
 
 pub(crate) fn conditions<'a>(
     matchers: impl IntoIterator<Item = &'a Matcher>,
 ) -> Result<Vec<SearchCondition>, ApiError> {
-    let invalid =
-        |error| ApiError::parameter("match", error, "the name of a label, such as proc.name");
+    let invalid = |error| ApiError::parameter("match", error, "use a label name such as proc.name");
     matchers
         .into_iter()
         .map(|matcher| matcher.condition().map_err(invalid))
         .collect()
 }
 
-/// Returns a warning for each matcher whose label alerts probably do not have.
+/// Returns a warning for each matcher with an unrecognized label.
 pub(crate) fn warnings(matchers: &[Matcher]) -> Vec<String> {
     let names = matchers.iter().map(|matcher| matcher.parts().0);
     names
@@ -240,7 +248,8 @@ pub(crate) fn warnings(matchers: &[Matcher]) -> Vec<String> {
         .collect()
 }
 
-/// Returns a condition for a whole value, ignoring case; `*` matches any text.
+/// Returns a case-insensitive condition that matches the entire value, with `*` as the only
+/// wildcard.
 fn pattern(field: &str, text: &str) -> Result<SearchCondition, SearchError> {
     let mut glob = String::new();
     for character in text.chars() {
@@ -253,8 +262,7 @@ fn pattern(field: &str, text: &str) -> Result<SearchCondition, SearchError> {
 }
 
 fn parse_priority(text: &str) -> Result<SearchCondition, String> {
-    let priority =
-        Priority::from_name(text).ok_or_else(|| format!("`{text}` is not a priority"))?;
+    let priority = Priority::from_name(text).ok_or_else(|| format!("invalid priority `{text}`"))?;
     SearchCondition::parse(&format!("priority <= {}", priority.name()))
         .map_err(|error| error.to_string())
 }
@@ -266,7 +274,7 @@ fn parse_fingerprint(text: &str) -> Result<SearchCondition, String> {
     condition
         .ok()
         .filter(|_| is_valid)
-        .ok_or_else(|| format!("`{text}` is not a fingerprint"))
+        .ok_or_else(|| format!("invalid fingerprint `{text}`"))
 }
 
 /// Parses a duration of at most `max`.
@@ -285,7 +293,7 @@ pub(crate) fn parse_duration(
     Ok(duration)
 }
 
-/// Parses the parameter `limit` of a list that has no pages.
+/// Parses the `limit` parameter for an unpaginated list.
 pub(crate) fn parse_limit_or(text: Option<&str>, default: usize) -> Result<usize, ApiError> {
     let text = text.filter(|text| !text.is_empty());
     let limit = text.map_or(Ok(default), parse_limit);
@@ -300,27 +308,27 @@ fn parse_limit(text: &str) -> Result<usize, String> {
     limit.ok_or_else(|| format!("`{text}` is not a number from 1 to {LIMIT_MAX}"))
 }
 
-/// Parses the cursor of a list in the replicated state. That cursor is the number of items before
-/// the page.
+/// Parses the cursor for a list in the replicated state, which is a plain offset.
 pub(crate) fn parse_offset(cursor: Option<&str>) -> Result<usize, ApiError> {
     let text = cursor.filter(|text| !text.is_empty()).unwrap_or("0");
-    text.parse()
-        .map_err(|_| ApiError::parameter("cursor", format!("`{text}` is invalid"), hint("cursor")))
+    text.parse().map_err(|_| {
+        ApiError::parameter("cursor", format!("invalid cursor `{text}`"), hint("cursor"))
+    })
 }
 
-/// Parses the parameter `since` of a list that is not a search, such as the audit log.
+/// Parses the `since` parameter for a list that isn't a search, such as the audit log.
 pub(crate) fn parse_since(text: &str, now: UnixMillis) -> Result<UnixMillis, ApiError> {
-    parse_moment(text, now).map_err(|error| ApiError::parameter("since", error, hint("since")))
+    parse_time_or_age(text, now).map_err(|error| ApiError::parameter("since", error, hint("since")))
 }
 
-fn parse_moment(text: &str, now: UnixMillis) -> Result<UnixMillis, String> {
+fn parse_time_or_age(text: &str, now: UnixMillis) -> Result<UnixMillis, String> {
     if let Ok(age) = humantime::parse_duration(text) {
         return Ok(before(now, age));
     }
-    let moment = text
+    let timestamp = text
         .parse::<jiff::Timestamp>()
-        .map_err(|_| format!("`{text}` is neither a time nor an age"))?;
-    u64::try_from(moment.as_millisecond())
+        .map_err(|_| format!("invalid timestamp or duration `{text}`"))?;
+    u64::try_from(timestamp.as_millisecond())
         .map(UnixMillis)
         .map_err(|_| format!("`{text}` is before 1970"))
 }
@@ -340,16 +348,16 @@ mod tests {
 
     const NOW: UnixMillis = UnixMillis(1_800_000_000_000);
 
-    fn parsed(text: &str) -> Result<Query, ApiError> {
-        parse_page(serde_urlencoded_pairs(text), &[], NOW, None)
+    fn parse_query(text: &str) -> Result<Query, ApiError> {
+        parse_page(decode_pairs(text), &[], NOW, None)
     }
 
-    fn serde_urlencoded_pairs(text: &str) -> Vec<(String, String)> {
+    fn decode_pairs(text: &str) -> Vec<(String, String)> {
         serde_urlencoded::from_str(text).unwrap()
     }
 
     #[test]
-    fn documented_parameters_are_the_accepted_ones() {
+    fn accepted_parameters_match_documentation() {
         let schemas = [
             schema_for!(tiercel_rest::SearchQuery),
             schema_for!(tiercel_rest::PageQuery),
@@ -365,69 +373,71 @@ mod tests {
     }
 
     #[test]
-    fn times_are_absolute_or_ages() {
-        let since = |text: &str| parsed(&format!("since={text}")).unwrap().since.unwrap().0;
+    fn parses_absolute_and_relative_times() {
+        let since = |text: &str| {
+            parse_query(&format!("since={text}"))
+                .unwrap()
+                .since
+                .unwrap()
+                .0
+        };
         assert_eq!(since("15m"), NOW.0 - 15 * 60 * 1000);
         assert_eq!(since("2026-01-31T12:00:00Z"), 1_769_860_800_000);
         assert_eq!(since("2026-01-31T13:00:00.5%2B01:00"), 1_769_860_800_500);
     }
 
     #[test]
-    fn forms_with_empty_fields_ask_for_everything() {
+    fn ignores_empty_parameters() {
         let query =
-            parsed("rule=&priority=&hostname=&source=&since=&until=&text=&limit=&cursor=").unwrap();
+            parse_query("rule=&priority=&hostname=&source=&since=&until=&text=&limit=&cursor=")
+                .unwrap();
         assert_eq!((query.limit, query.since, query.cursor), (100, None, None));
         assert!(query.filter.conditions.is_empty());
     }
 
     #[test]
-    fn only_lists_accept_a_page() {
+    fn unpaginated_search_rejects_pagination_parameters() {
         for text in ["limit=5", "cursor=1-1"] {
-            let error = parse(serde_urlencoded_pairs(text), &[], NOW, None).unwrap_err();
+            let error = parse(decode_pairs(text), &[], NOW, None).unwrap_err();
             assert!(error.to_string().contains("no such parameter"), "{error}");
         }
     }
 
     #[track_caller]
-    fn check_rejected(text: &str, expected: &str) {
-        let ApiError::InvalidParameter { message, hint } = parsed(text).unwrap_err() else {
-            panic!("another error")
+    fn assert_rejected(text: &str, expected: &str) {
+        let ApiError::InvalidParameter { message, hint } = parse_query(text).unwrap_err() else {
+            panic!("expected `InvalidParameter`")
         };
-        let shown = format!("{message}; {hint}");
-        assert!(shown.contains(expected), "{shown}");
+        let actual = format!("{message}; {hint}");
+        assert!(actual.contains(expected), "{actual}");
     }
 
-    /// `check_rejected` parses a query string. The parsing must fail, and the text `MESSAGE; HINT`
-    /// of the error must contain the second argument.
     #[test]
-    fn mistakes_come_with_what_would_be_right() {
-        check_rejected(
+    fn errors_include_hints() {
+        assert_rejected(
             "limit=0",
             "parameter limit: `0` is not a number from 1 to 1000",
         );
-        check_rejected("limit=1001", "a number from 1 to 1000");
-        check_rejected("limit=ten", "a number from 1 to 1000");
-        check_rejected(
-            "priority=loud",
-            "`loud` is not a priority; one of emergency",
-        );
-        check_rejected(
+        assert_rejected("limit=1001", "a number from 1 to 1000");
+        assert_rejected("limit=ten", "a number from 1 to 1000");
+        assert_rejected("priority=loud", "invalid priority `loud`; use emergency");
+        assert_rejected(
             "since=yesterday",
-            "neither a time nor an age; an RFC 3339 time",
+            "invalid timestamp or duration `yesterday`; use an RFC 3339 timestamp",
         );
-        check_rejected("cursor=7", "invalid cursor `7`");
-        check_rejected("fingerprint=abc", "32 hexadecimal digits");
-        check_rejected("host=web-1", "did you mean hostname?");
-        check_rejected("limt=5", "did you mean limit?");
-        check_rejected("rule=a&rule=b", "set twice");
-        check_rejected(
+        assert_rejected("cursor=7", "invalid cursor `7`");
+        assert_rejected("fingerprint=abc", "32 hexadecimal digits");
+        assert_rejected("host=web-1", "did you mean hostname?");
+        assert_rejected("limt=5", "did you mean limit?");
+        assert_rejected("rule=a&rule=b", "specified more than once");
+        assert_rejected(
             &format!("text={}", "a".repeat(10_000)),
-            "expected at most 8192",
+            "exceeds the limit of 8192",
         );
-        check_rejected(
+        assert_rejected(
             "condition=proc.nmae%3Dcat",
             "unknown field proc.nmae at offset 0; did you mean proc.name?",
         );
-        check_rejected("condition=rule", "expected an operator");
+        assert_rejected("condition=rule", "expected an operator");
     }
 }

@@ -1,4 +1,4 @@
-//! `/readyz`: whether the node can serve, with all conditions.
+//! `/readyz`: reports whether this member can serve requests, along with the individual checks.
 
 use std::sync::Arc;
 
@@ -12,26 +12,26 @@ use tiercel_raft::describe_component;
 
 use crate::{Api, ApiError, ClusterView};
 
-/// Paths that a quarantined node serves.
-const PATHS_IN_QUARANTINE: [&str; 2] = ["/api/v1/status", "/api/v1/cluster/doctor"];
+/// Paths that a quarantined member still serves.
+const QUARANTINE_EXEMPT_PATHS: [&str; 2] = ["/api/v1/status", "/api/v1/cluster/doctor"];
 
-/// One condition.
+/// A readiness check.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Check {
     pub(crate) name: String,
     pub(crate) state: State,
-    /// Description for people.
+    /// A human-readable description.
     pub(crate) detail: String,
 }
 
-/// State of a condition.
+/// The result of a readiness check.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, strum::IntoStaticStr)]
 #[strum(serialize_all = "snake_case")]
 pub(crate) enum State {
     Ok,
-    /// The node can serve, but needs attention.
+    /// The member can serve requests but needs attention.
     Warn,
-    /// The node cannot serve.
+    /// The member can't serve requests.
     Fail,
 }
 
@@ -41,14 +41,19 @@ impl State {
     }
 }
 
-/// Returns one condition for each component of this node.
+/// Returns a check for each of this member's components.
 pub(crate) fn checks(view: &dyn ClusterView) -> Vec<Check> {
-    view.health().components.iter().map(component).collect()
+    view.health()
+        .components
+        .iter()
+        .map(check_component)
+        .collect()
 }
 
-/// Returns the reason why the node cannot serve.
-pub(crate) fn fault(view: &dyn ClusterView) -> Option<String> {
-    // A quarantine makes other components fail too, such as `commits`, but `state` is their cause.
+/// Returns why this member isn't ready, or `None` if it is.
+pub(crate) fn unready_reason(view: &dyn ClusterView) -> Option<String> {
+    // Prefer `state` as the root cause, since quarantine also fails other components such as
+    // `commits`.
     checks(view)
         .into_iter()
         .filter(|check| check.state == State::Fail)
@@ -56,23 +61,25 @@ pub(crate) fn fault(view: &dyn ClusterView) -> Option<String> {
         .map(|check| check.detail)
 }
 
-/// Middleware: a quarantined node serves only its health, because its state is wrong.
-pub(crate) async fn require_no_quarantine(
+/// Middleware that limits a quarantined member to its health endpoints, because its state has
+/// diverged.
+pub(crate) async fn reject_if_quarantined(
     extract::State(api): extract::State<Arc<Api>>,
     request: Request,
 ) -> Result<Request, ApiError> {
     match api.view.quarantine_reason() {
-        Some(reason) if !PATHS_IN_QUARANTINE.contains(&request.uri().path()) => {
+        Some(reason) if !QUARANTINE_EXEMPT_PATHS.contains(&request.uri().path()) => {
             Err(ApiError::Unavailable {
-                message: format!("this node is quarantined: {reason}"),
+                message: format!("this member is quarantined: {reason}"),
             })
         }
         Some(_) | None => Ok(request),
     }
 }
 
-/// Returns 200 or 503, and all conditions. `?exclude=disk` in the URL ignores a condition.
-pub fn answer(view: &dyn ClusterView, url: &Uri) -> Response {
+/// Responds with 200 or 503 and the result of each check. A parameter such as `?exclude=disk` skips
+/// a check.
+pub fn respond(view: &dyn ClusterView, url: &Uri) -> Response {
     let excluded: Vec<&str> = url
         .query()
         .unwrap_or_default()
@@ -84,17 +91,17 @@ pub fn answer(view: &dyn ClusterView, url: &Uri) -> Response {
         .filter(|check| !excluded.contains(&&*check.name))
         .collect::<Vec<_>>();
 
-    let fault = checks.iter().find(|check| check.state == State::Fail);
-    let mut document = json!({"status": if fault.is_some() { "not ready" } else { "ok" }});
-    if let Some(fault) = fault {
-        document["reason"] = fault.detail.as_str().into();
+    let failure = checks.iter().find(|check| check.state == State::Fail);
+    let mut document = json!({"status": if failure.is_some() { "not ready" } else { "ok" }});
+    if let Some(failure) = failure {
+        document["reason"] = failure.detail.as_str().into();
     }
     document["checks"] = checks
         .iter()
         .map(|check| (check.name.clone(), check_json(check)))
         .collect();
 
-    let status = match fault {
+    let status = match failure {
         Some(_) => StatusCode::SERVICE_UNAVAILABLE,
         None => StatusCode::OK,
     };
@@ -105,22 +112,22 @@ fn check_json(check: &Check) -> Value {
     json!({"state": check.state.name(), "detail": check.detail})
 }
 
-fn component(component: &Component) -> Check {
+fn check_component(component: &Component) -> Check {
     let state = match component.state {
         tiercel_health::State::Ok => State::Ok,
-        tiercel_health::State::Failed if component.makes_unready() => State::Fail,
+        tiercel_health::State::Failed if component.blocks_readiness() => State::Fail,
         tiercel_health::State::Degraded | tiercel_health::State::Failed => State::Warn,
     };
 
-    // The error of a receiver ends with the remote response, which can quote alerts. That response
-    // is left out, because `/readyz` needs no login.
-    let mut public = component.clone();
+    // A receiver error ends with the remote response, which may quote alerts. Strip the response,
+    // because `/readyz` is unauthenticated.
+    let mut redacted = component.clone();
     if component.receiver().is_some()
-        && let Some((start, _)) = component.reason.split_once(": ")
+        && let Some((prefix, _)) = component.reason.split_once(": ")
     {
-        public.reason = start.to_owned();
+        redacted.reason = prefix.to_owned();
     }
-    let detail = describe_component(None, &public);
+    let detail = describe_component(None, &redacted);
 
     Check {
         name: component.name.clone(),
@@ -144,17 +151,13 @@ mod tests {
             .collect()
     }
 
-    /// Returns the name and the state of the check with this name.
-    fn state_of(name: &str, health: Health) -> (&'static str, &'static str) {
+    fn find_check(name: &str, health: Health) -> (&'static str, &'static str) {
         let mut states = states(health).into_iter();
-        states.find(|(known, _)| *known == name).unwrap()
+        states.find(|(check_name, _)| *check_name == name).unwrap()
     }
 
-    /// A readiness check with the state `fail` takes the node out of service, and one with `warn`
-    /// does not. `component` converts a component to its check, and `state_of` returns the name and
-    /// the state of one check for a node with the given health.
     #[test]
-    fn only_essential_components_take_a_node_out_of_service() {
+    fn only_essential_components_fail_readiness() {
         for (name, expected) in [
             ("dispatcher", "fail"),
             ("batcher", "fail"),
@@ -175,13 +178,13 @@ mod tests {
                 since_ms: 0,
             };
 
-            // The error of a receiver can quote an alert, so only that reason is not shown.
+            // Only receiver errors are redacted, since they may quote an alert.
             assert_eq!(
-                component(&failed).detail.contains("shadow"),
+                check_component(&failed).detail.contains("shadow"),
                 name != "receiver/a"
             );
             assert_eq!(
-                state_of(
+                find_check(
                     name,
                     Health {
                         components: vec![failed],

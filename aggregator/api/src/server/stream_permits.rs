@@ -1,4 +1,4 @@
-//! Permits for responses that can last long: event streams and exports.
+//! Concurrency limits for long-running responses: event streams and exports.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -8,24 +8,24 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use crate::ApiError;
 
-/// Limit for the streams of a node, each of which polls for events. It is enough for one stream for
-/// each visible browser tab of a large team.
+/// Maximum number of streams per member, since each one polls for events. This is enough for one
+/// stream per visible browser tab on a large team.
 const STREAMS_MAX: usize = 256;
-/// Limit for the streams of one user, so that other users can open streams too.
-const STREAMS_OF_USER_MAX: usize = 32;
+/// Keeps one user from starving the others.
+const STREAMS_PER_USER_MAX: usize = 32;
 
-/// The permits of this node. Clones share them.
+/// This member's pool of stream permits. Clones share the same pool.
 #[derive(Debug, Clone)]
 pub struct StreamPermits {
     all: Arc<Semaphore>,
     by_user: Arc<Mutex<HashMap<String, Arc<Semaphore>>>>,
 }
 
-/// Permits one response while it exists.
+/// A permit for one response, released on drop.
 #[derive(Debug)]
 pub(crate) struct StreamPermit {
-    _of_user: OwnedSemaphorePermit,
-    _of_node: OwnedSemaphorePermit,
+    _user: OwnedSemaphorePermit,
+    _member: OwnedSemaphorePermit,
 }
 
 impl Default for StreamPermits {
@@ -38,41 +38,41 @@ impl Default for StreamPermits {
 }
 
 impl StreamPermits {
-    /// Returns a permit, unless the user or the node has too many streams.
+    /// Acquires a permit. Fails if the user or this member has too many open streams.
     pub(crate) fn acquire(&self, user: &str) -> Result<StreamPermit, ApiError> {
         let mut by_user = self.by_user.lock();
 
-        // Users without a stream, whose permits are all available, are removed.
-        by_user.retain(|_, permits| permits.available_permits() < STREAMS_OF_USER_MAX);
+        // Evict users with no open streams.
+        by_user.retain(|_, permits| permits.available_permits() < STREAMS_PER_USER_MAX);
         let user_permits = by_user.entry(user.to_owned());
         let user_permits = user_permits
-            .or_insert_with(|| Arc::new(Semaphore::new(STREAMS_OF_USER_MAX)))
+            .or_insert_with(|| Arc::new(Semaphore::new(STREAMS_PER_USER_MAX)))
             .clone();
 
-        let too_many = |whose: &str, max: usize| ApiError::Rejected {
-            message: format!("{whose} has {max} streams and exports already"),
-            hint: "close other pages, or use another member".to_owned(),
+        let too_many = |owner: &str, max: usize| ApiError::Rejected {
+            message: format!("{owner} already has {max} open streams and exports"),
+            hint: "close some browser tabs, or use another member".to_owned(),
         };
-        let of_user = user_permits
+        let user_permit = user_permits
             .try_acquire_owned()
-            .map_err(|_| too_many("this user", STREAMS_OF_USER_MAX))?;
-        let of_node = self
+            .map_err(|_| too_many("this user", STREAMS_PER_USER_MAX))?;
+        let member_permit = self
             .all
             .clone()
             .try_acquire_owned()
-            .map_err(|_| too_many("this node", STREAMS_MAX))?;
+            .map_err(|_| too_many("this member", STREAMS_MAX))?;
         Ok(StreamPermit {
-            _of_user: of_user,
-            _of_node: of_node,
+            _user: user_permit,
+            _member: member_permit,
         })
     }
 
-    /// Ends all streams, and permits no more.
+    /// Signals all streams to stop and rejects new ones.
     pub fn close(&self) {
         self.all.close();
     }
 
-    /// Whether the streams must end.
+    /// Returns whether streams should stop.
     pub(crate) fn is_closed(&self) -> bool {
         self.all.is_closed()
     }
@@ -83,9 +83,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn one_user_cannot_take_the_permits_of_others() {
+    fn one_user_cannot_starve_others() {
         let permits = StreamPermits::default();
-        let held: Vec<_> = (0..STREAMS_OF_USER_MAX)
+        let held: Vec<_> = (0..STREAMS_PER_USER_MAX)
             .map(|_| permits.acquire("eve").unwrap())
             .collect();
         assert!(permits.acquire("eve").is_err());

@@ -1,4 +1,4 @@
-//! Pushes of rule bundles. tests/delivery/rule_bundles.rs has the tests with real agents.
+//! Tests for pushing rule bundles. See tests/delivery/rule_bundles.rs for tests with real agents.
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use tiercel_proto::bundle::SigningKey;
@@ -7,7 +7,7 @@ use tiercel_state::{BundleChange, BundleReport, BundleResult};
 
 use super::*;
 
-/// Pushes a bundle with the rule `First`. Returns the text of the response as an error if it is refused.
+/// Pushes a bundle with a single rule. If it is rejected, returns the response body as the error.
 async fn push(server: &TestServer, version: u64, output: &str) -> Result<(), String> {
     let text = format!(
         "- {{rule: First, desc: d, condition: evt.type = execve, output: {output}, priority: INFO}}"
@@ -26,7 +26,7 @@ async fn push(server: &TestServer, version: u64, output: &str) -> Result<(), Str
         "signature": BASE64_STANDARD.encode(signed.signature),
     });
     let url = format!("{}/api/v1/rule-bundles", server.url);
-    let (status, response) = answer(server.admin().post(url).json(&body)).await;
+    let (status, response) = fetch_json(server.admin().post(url).json(&body)).await;
     if status.is_success() {
         Ok(())
     } else {
@@ -34,35 +34,35 @@ async fn push(server: &TestServer, version: u64, output: &str) -> Result<(), Str
     }
 }
 
-/// The version of an agent's bundle is committed at once, but the digest of its rules only with
-/// the next batch of heartbeats.
+/// An agent's bundle version is committed immediately, but its rules digest lags until the next
+/// batch of heartbeats.
 #[tokio::test]
-async fn rules_that_a_bundle_has_just_replaced_are_no_loss() {
+async fn stale_rules_digest_does_not_block_push() {
     let server = TestServer::with_alerts(0);
     let report = async |action| {
         let agent = Author::new(AuthorKind::Agent, "web-1");
-        let applied = server.cluster.apply_user_action(agent, action).await;
-        applied.unwrap().unwrap();
+        let result = server.cluster.apply_user_action(agent, action).await;
+        result.unwrap().unwrap();
     };
     push(&server, 1, "old").await.unwrap();
 
-    // An agent joins with a rule from its own files, which another push would remove.
-    let own_rules = rule_set("own", &[("Local", 1, "a")]);
-    report(UserAction::StoreRules(own_rules)).await;
+    // An agent joins with a local rule that the next push would remove.
+    let local_rules = rule_set("own", &[("Local", 1, "a")]);
+    report(UserAction::StoreRules(local_rules)).await;
     let heartbeat = heartbeats(&[("web-1", "own")]);
     server.cluster.state.lock().unwrap().apply(heartbeat);
-    let has_version = |active| {
+    let version_report = |active| {
         UserAction::ChangeBundles(BundleChange::Report(BundleReport {
             active,
             assigned: 1,
             result: BundleResult::Pending,
         }))
     };
-    report(has_version(0)).await;
-    let refusal = push(&server, 2, "new").await.unwrap_err();
-    assert!(refusal.contains("rules: Local"), "{refusal}");
+    report(version_report(0)).await;
+    let error = push(&server, 2, "new").await.unwrap_err();
+    assert!(error.contains("rules: Local"), "{error}");
 
-    // The agent has taken version 1, but its last heartbeat still describes its own files.
-    report(has_version(1)).await;
+    // The agent has activated version 1, but its last heartbeat still reports its local rules.
+    report(version_report(1)).await;
     push(&server, 2, "new").await.unwrap();
 }

@@ -1,5 +1,5 @@
-//! End-to-end tests with a generated day of alerts, from routing to the API responses. Seeds are
-//! random, and are printed on failure.
+//! End-to-end tests that run a generated day of alerts through routing and check the API responses.
+//! Seeds are random and are printed on failure.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,23 +10,22 @@ use tiercel_detection::search::SearchCondition;
 use tiercel_loadtest::day::{DayAlert, generate};
 use tiercel_state::{Content, NotificationEvent, Sender, SenderKind, UnixMillis, rfc3339};
 
-use super::scenario::{Scenario, alert, each, items, text};
+use super::scenario::{Scenario, alert, items, pluck, text};
 use super::*;
 
-/// Returns `TIERCEL_DAYS` consecutive seeds (default: 1), beginning with `TIERCEL_DAY_SEED`
-/// (default: random).
+/// Returns `TIERCEL_DAYS` consecutive seeds (default: 1), starting at `TIERCEL_DAY_SEED` (default:
+/// random).
 fn seeds() -> std::ops::Range<u64> {
-    let variable = |name| {
+    let env_var = |name| {
         std::env::var(name)
             .ok()
             .map(|text: String| text.parse::<u64>().unwrap())
     };
-    let first = variable("TIERCEL_DAY_SEED").unwrap_or_else(|| rand::random::<u32>().into());
-    first..first + variable("TIERCEL_DAYS").unwrap_or(1)
+    let first = env_var("TIERCEL_DAY_SEED").unwrap_or_else(|| rand::random::<u32>().into());
+    first..first + env_var("TIERCEL_DAYS").unwrap_or(1)
 }
 
-/// Generates a day with at least `count` alerts. Returns a server that has processed each alert at
-/// the time of that alert, and the list of the generated alerts.
+/// Generates a day with at least `count` alerts and replays each one at its own timestamp.
 fn generated_day(seed: u64, count: usize) -> (Scenario, Vec<DayAlert>) {
     let alerts = generate(seed, count, NOW.0);
     let mut day = Scenario::new();
@@ -43,7 +42,7 @@ fn generated_day(seed: u64, count: usize) -> (Scenario, Vec<DayAlert>) {
         };
         day.admit(&sender, std::slice::from_ref(&day_alert.alert));
 
-        // Small blocks let a search stop early, because a search always reads a whole block.
+        // Searches always read whole blocks, so keep blocks small to let them stop early.
         if number.is_multiple_of(400) {
             day.flush();
         }
@@ -54,7 +53,7 @@ fn generated_day(seed: u64, count: usize) -> (Scenario, Vec<DayAlert>) {
     (day, alerts)
 }
 
-/// Returns the first incident of each of the first three incident groups.
+/// Returns the first incident from each of the top three incident groups.
 async fn first_incidents(day: &Scenario) -> Vec<Value> {
     let queue = day.get("/queue", &[]).await;
     let groups = &items(&queue["groups"])[..3];
@@ -64,19 +63,19 @@ async fn first_incidents(day: &Scenario) -> Vec<Value> {
         .collect()
 }
 
-/// The part of an attack that has one origin.
+/// The part of an attack that comes from a single origin.
 struct AttackOrigin {
     attack: usize,
-    /// The field `origin.kind` of its alerts. Alerts of Falco have none.
+    /// The alerts' `origin.kind` field, which Falco alerts don't have.
     kind: Option<&'static str>,
-    /// The beginning of the entry point of its incident.
+    /// The expected prefix of the incident's entry point.
     entry_point: &'static str,
-    /// One message is sent at once for the first alert and for each rise in priority. All other
-    /// alerts share one reply.
+    /// The first alert and each priority increase trigger an immediate message. All other alerts
+    /// are batched into one reply.
     messages_max: usize,
 }
 
-/// All origins of the four attacks. Only the first three have a critical alert.
+/// Every origin in the four attacks. Only the first three have a critical alert.
 const ATTACK_ORIGINS: [AttackOrigin; 6] = [
     AttackOrigin {
         attack: 0,
@@ -87,7 +86,7 @@ const ATTACK_ORIGINS: [AttackOrigin; 6] = [
     AttackOrigin {
         attack: 1,
         kind: Some("login"),
-        entry_point: "login of alice from 198.51.100.30, as root",
+        entry_point: "login by alice from 198.51.100.30, as root",
         messages_max: 4,
     },
     AttackOrigin {
@@ -99,38 +98,38 @@ const ATTACK_ORIGINS: [AttackOrigin; 6] = [
     AttackOrigin {
         attack: 0,
         kind: Some("login"),
-        entry_point: "login of deploy from 10.77.0.11, as root",
+        entry_point: "login by deploy from 10.77.0.11, as root",
         messages_max: 3,
     },
     AttackOrigin {
         attack: 0,
         kind: Some("job"),
-        entry_point: "scheduled job of www-data: curl ",
+        entry_point: "scheduled job for www-data: curl ",
         messages_max: 2,
     },
     AttackOrigin {
         attack: 3,
         kind: Some("login"),
-        entry_point: "login of deploy from 198.51.100.40, as root",
+        entry_point: "login by deploy from 198.51.100.40, as root",
         messages_max: 2,
     },
 ];
 
 impl AttackOrigin {
-    /// Returns the outputs of the alerts with this origin, in their order.
+    /// Returns the outputs of this origin's alerts, in order.
     fn outputs<'a>(&self, alerts: &'a [DayAlert]) -> Vec<&'a str> {
         alerts
             .iter()
-            .filter(|it| it.attack == Some(self.attack))
-            .filter(|it| it.alert.text("origin.kind") == self.kind)
-            .map(|it| &*it.alert.output)
+            .filter(|day_alert| day_alert.attack == Some(self.attack))
+            .filter(|day_alert| day_alert.alert.text("origin.kind") == self.kind)
+            .map(|day_alert| &*day_alert.alert.output)
             .collect()
     }
 }
 
-/// Generates a day of harmless alerts with four attacks among them.
+/// Uses a day of benign alerts with four attacks mixed in.
 #[tokio::test]
-async fn critical_attacks_are_the_first_groups_and_each_origin_is_one_story_with_few_messages() {
+async fn attacks_rank_first_with_one_incident_per_origin() {
     for seed in seeds() {
         let alerts_min = 20_000;
         let (day, alerts) = generated_day(seed, alerts_min);
@@ -141,19 +140,19 @@ async fn critical_attacks_are_the_first_groups_and_each_origin_is_one_story_with
             reports.push(day.details(&group["incidents"][0]).await);
         }
 
-        // Each origin of an attack has a group of its own, which is recognised by its entry point.
+        // Each attack origin gets its own group, identified by its entry point.
         let mut positions = Vec::new();
         let mut alerts_checked = 0;
         for origin in &ATTACK_ORIGINS {
             let context = format!("seed {seed}, {}", origin.entry_point);
             let position = reports
                 .iter()
-                .position(|it| text(&it["entry_point"]).starts_with(origin.entry_point))
-                .unwrap_or_else(|| panic!("{context}: there is no such group in {groups:#?}"));
+                .position(|report| text(&report["entry_point"]).starts_with(origin.entry_point))
+                .unwrap_or_else(|| panic!("{context}: no matching group in {groups:#?}"));
             assert_eq!(groups[position]["total"], 1, "{context}");
 
             let outputs = origin.outputs(&alerts);
-            check_story(&day, &reports[position], &outputs, &context).await;
+            check_timeline(&day, &reports[position], &outputs, &context).await;
             let messages = count_messages(&day, &outputs);
             assert!(
                 (1..=origin.messages_max).contains(&messages),
@@ -163,25 +162,27 @@ async fn critical_attacks_are_the_first_groups_and_each_origin_is_one_story_with
             positions.push(position);
             alerts_checked += outputs.len();
         }
-        let of_attacks = alerts.iter().filter(|it| it.attack.is_some());
-        assert_eq!(alerts_checked, of_attacks.count(), "seed {seed}");
+        let attack_alerts = alerts.iter().filter(|day_alert| day_alert.attack.is_some());
+        assert_eq!(alerts_checked, attack_alerts.count(), "seed {seed}");
 
-        // The origins with a critical alert are the first three groups. The others can be below
-        // harmless work that raises errors or critical alerts, but not below harmless warnings.
+        // The origins with a critical alert are the top three groups. The rest may rank below
+        // benign errors or critical alerts, but not below benign warnings.
         assert!(
             positions[..3].iter().all(|position| *position < 3),
             "seed {seed}: {positions:?}"
         );
-        let first_harmless_warning = (0..groups.len())
-            .find(|it| groups[*it]["priority"] == "Warning" && !positions.contains(it))
+        let first_benign_warning = (0..groups.len())
+            .find(|index| groups[*index]["priority"] == "Warning" && !positions.contains(index))
             .unwrap();
         assert!(
-            positions.iter().all(|it| *it < first_harmless_warning),
-            "seed {seed}: {positions:?}, {first_harmless_warning}"
+            positions
+                .iter()
+                .all(|position| *position < first_benign_warning),
+            "seed {seed}: {positions:?}, {first_benign_warning}"
         );
 
-        // The queue counts all open incidents. The day also has a backup that cron has started on
-        // 24 hosts. Each run is an incident, but they must share a single group.
+        // The queue counts all open incidents. The day also includes a cron backup on 24 hosts.
+        // Each run is a separate incident, but they must share one group.
         let open = day.get("/incidents", &[("status", "open")]).await;
         assert_eq!(queue["open"]["incidents"], open["total"], "seed {seed}");
         let backups = groups
@@ -194,50 +195,58 @@ async fn critical_attacks_are_the_first_groups_and_each_origin_is_one_story_with
     }
 }
 
-/// Checks that the incident of a report has exactly the alerts with these outputs, and that its
-/// timeline shows them in their order.
-async fn check_story(day: &Scenario, report: &Value, outputs: &[&str], context: &str) {
+/// Checks that the incident contains exactly the alerts with these outputs, and that its timeline
+/// lists them in order.
+async fn check_timeline(day: &Scenario, report: &Value, outputs: &[&str], context: &str) {
     let condition = format!("incident = {}", text(&report["incident"]["id"]));
     let alerts = day
         .list_alerts(&[("condition", &condition), ("oldest_first", "true")])
         .await;
-    assert_eq!(each(&alerts, "/output"), json!(outputs), "{context}");
+    assert_eq!(pluck(&alerts, "/output"), json!(outputs), "{context}");
 
-    // The timeline has one entry for each finding, which counts the alerts that repeat it.
+    // The timeline has one entry per finding, with an alert count.
     let mut findings: Vec<(&Value, u64)> = Vec::new();
-    for fingerprint in alerts.iter().map(|it| &it["fingerprint"]) {
-        match findings.iter_mut().find(|(it, _)| *it == fingerprint) {
+    for fingerprint in alerts.iter().map(|alert| &alert["fingerprint"]) {
+        match findings.iter_mut().find(|(seen, _)| *seen == fingerprint) {
             Some((_, count)) => *count += 1,
             None => findings.push((fingerprint, 1)),
         }
     }
-    let shown = items(&report["timeline"])
-        .iter()
-        .map(|it| (&it["alert"]["fingerprint"], it["alerts"].as_u64().unwrap()));
-    assert_eq!(Vec::from_iter(shown), findings, "{context}");
+    let actual = items(&report["timeline"]).iter().map(|entry| {
+        (
+            &entry["alert"]["fingerprint"],
+            entry["alerts"].as_u64().unwrap(),
+        )
+    });
+    assert_eq!(Vec::from_iter(actual), findings, "{context}");
 }
 
-/// Returns how many notifications mention an alert with one of these outputs. A notification is
-/// about one finding, or about a group with an example for each of its parts.
+/// Counts the notifications that mention an alert with one of these outputs, either as their
+/// finding or as an example within a group.
 fn count_messages(day: &Scenario, outputs: &[&str]) -> usize {
-    let is_meant = |it: &tiercel_state::Finding| outputs.contains(&&*it.alert.output);
-    let messages = day.notifications.iter().filter(|it| match &it.content {
-        Content::Finding(finding) => it.event == NotificationEvent::Alert && is_meant(finding),
-        Content::Group(group) => group
-            .spreads
-            .iter()
-            .filter_map(|spread| spread.example.as_ref())
-            .any(is_meant),
-        Content::RateLimitSummary(_) => false,
-    });
+    let is_match = |finding: &tiercel_state::Finding| outputs.contains(&&*finding.alert.output);
+    let messages = day
+        .notifications
+        .iter()
+        .filter(|notification| match &notification.content {
+            Content::Finding(finding) => {
+                notification.event == NotificationEvent::Alert && is_match(finding)
+            }
+            Content::Group(group) => group
+                .spreads
+                .iter()
+                .filter_map(|spread| spread.example.as_ref())
+                .any(is_match),
+            Content::RateLimitSummary(_) => false,
+        });
     messages.count()
 }
 
-/// Runs random searches with random scopes. The `check_` functions assert that each count in a
-/// response agrees with the alerts that `/alerts` lists. An empty condition or scope selects
-/// everything, and is listed twice to be chosen more often.
+/// Runs random searches with random scopes and checks every count against the alerts that `/alerts`
+/// returns. The empty condition and scope match everything and are listed twice to give them more
+/// weight.
 #[tokio::test]
-async fn every_number_is_that_of_the_alerts_that_its_search_lists() {
+async fn counts_are_consistent_with_alert_search() {
     const CONDITIONS: [&str; 8] = [
         "",
         "",
@@ -257,39 +266,38 @@ async fn every_number_is_that_of_the_alerts_that_its_search_lists() {
     for seed in seeds() {
         let alerts_min = 1_000;
         let (mut day, generated) = generated_day(seed, alerts_min);
-        let random = &mut StdRng::seed_from_u64(seed);
+        let rng = &mut StdRng::seed_from_u64(seed);
         for _ in 0..8 {
             let (scope, condition) = (
-                SCOPES.choose(random).unwrap(),
-                *CONDITIONS.choose(random).unwrap(),
+                SCOPES.choose(rng).unwrap(),
+                *CONDITIONS.choose(rng).unwrap(),
             );
             day.use_scope(scope);
 
-            // The period begins and ends at times of alerts, where mistakes are likely. These times
-            // are in nanoseconds.
-            let mut ends = [(); 2].map(|()| {
+            // Use alert timestamps as the bounds, since that is where bugs are most likely. The
+            // timestamps are in nanoseconds.
+            let mut bounds = [(); 2].map(|()| {
                 rfc3339(UnixMillis(
-                    generated.choose(random).unwrap().alert.time.0 / 1_000_000,
+                    generated.choose(rng).unwrap().alert.time.0 / 1_000_000,
                 ))
             });
-            ends.sort();
+            bounds.sort();
             let search = [
                 ("condition", condition),
-                ("since", &*ends[0]),
-                ("until", &*ends[1]),
+                ("since", &*bounds[0]),
+                ("until", &*bounds[1]),
             ];
             let context = format!("seed {seed}, scope `{scope}`, {search:?}");
             let alerts = day.list_alerts(&search).await;
             check_findings(&day, &search, &alerts, &context).await;
             check_incidents(&day, &search, &alerts, &context).await;
             check_charts(&day, &search, &alerts, &context).await;
-            check_incident(&day, random, &context).await;
+            check_random_incident(&day, rng, &context).await;
         }
     }
 }
 
-/// Checks the numbers of findings against `alerts`, which is what the same
-/// search lists, newest first.
+/// Checks the findings against `alerts`, the results of the same search, newest first.
 async fn check_findings(day: &Scenario, search: &[(&str, &str)], alerts: &[Value], context: &str) {
     // The same search with `oldest_first` lists the same alerts in reverse.
     let oldest_first = day
@@ -297,52 +305,58 @@ async fn check_findings(day: &Scenario, search: &[(&str, &str)], alerts: &[Value
         .await;
     assert!(oldest_first.iter().rev().eq(alerts), "{context}");
 
-    // Each finding shows the number, the latest ID, the times and the hosts of its listed alerts.
+    // Each finding's count, latest ID, timestamps and hosts match its alerts.
     let all = [search, &[("limit", "1000")]].concat();
     let findings = day.get("/findings", &all).await;
     for finding in items(&findings["findings"]) {
-        let own = Vec::from_iter(
+        let finding_alerts = Vec::from_iter(
             alerts
                 .iter()
-                .filter(|it| it["fingerprint"] == finding["fingerprint"]),
+                .filter(|alert| alert["fingerprint"] == finding["fingerprint"]),
         );
-        let newest = own[0];
-        let oldest = own[own.len() - 1];
+        let newest = finding_alerts[0];
+        let oldest = finding_alerts[finding_alerts.len() - 1];
         let expected = json!([
-            own.len(),
+            finding_alerts.len(),
             newest["id"],
             newest["received_at"],
             oldest["received_at"]
         ]);
-        let shown = json!([
+        let actual = json!([
             finding["alerts"],
             finding["latest"]["id"],
             finding["last_seen"],
             finding["first_seen"]
         ]);
-        assert_eq!(shown, expected, "{context}");
+        assert_eq!(actual, expected, "{context}");
         assert!(
             items(&finding["hostnames"])
                 .iter()
-                .all(|name| own.iter().any(|it| it["hostname"] == *name)),
+                .all(|name| finding_alerts
+                    .iter()
+                    .any(|alert| alert["hostname"] == *name)),
             "{context}"
         );
     }
 
-    // There is one finding for each different fingerprint.
+    // There is one finding per distinct fingerprint.
     assert_eq!(
         findings["total"],
-        BTreeSet::from_iter(alerts.iter().map(|it| text(&it["fingerprint"]))).len(),
+        BTreeSet::from_iter(alerts.iter().map(|alert| text(&alert["fingerprint"]))).len(),
         "{context}"
     );
 }
 
-/// Checks the list of incidents and the queue against `alerts`, which is what the same search
-/// lists. A search selects incidents, and each of them counts all of its alerts in the scope.
+/// Checks the incident list and the queue against `alerts`, the results of the same search. The
+/// search only selects incidents. Each incident still counts all of its in-scope alerts.
 async fn check_incidents(day: &Scenario, search: &[(&str, &str)], alerts: &[Value], context: &str) {
     let in_scope = day.list_alerts(&[]).await;
-    let count =
-        |alerts: &[Value], id: &Value| alerts.iter().filter(|it| it["incident"] == *id).count();
+    let count = |alerts: &[Value], id: &Value| {
+        alerts
+            .iter()
+            .filter(|alert| alert["incident"] == *id)
+            .count()
+    };
 
     let incidents = day.incidents(search).await;
     for incident in &incidents {
@@ -353,9 +367,9 @@ async fn check_incidents(day: &Scenario, search: &[(&str, &str)], alerts: &[Valu
         );
     }
 
-    // Each incident with a matching warning is listed. With a condition, no incident without a
-    // matching alert is.
-    let ids = each(&incidents, "/id");
+    // Every incident with a matching alert of warning priority or higher is listed. If there is a
+    // condition, every listed incident has a matching alert.
+    let ids = pluck(&incidents, "/id");
     let is_minor =
         |alert: &Value| ["Notice", "Informational", "Debug"].contains(&text(&alert["priority"]));
     for warning in alerts.iter().filter(|alert| !is_minor(alert)) {
@@ -369,32 +383,31 @@ async fn check_incidents(day: &Scenario, search: &[(&str, &str)], alerts: &[Valu
         );
     }
 
-    // All incidents are open, so the queue has the same ones.
+    // All the incidents are open, so the queue contains all of them.
     let queue = day.get("/queue", search).await;
     assert_eq!(queue["open"]["incidents"], incidents.len(), "{context}");
     for group in items(&queue["groups"]) {
         let listed = items(&group["incidents"])
             .iter()
-            .map(|it| count(&in_scope, &it["id"]));
+            .map(|incident| count(&in_scope, &incident["id"]));
         assert_eq!(group["alerts"], listed.sum::<usize>(), "{context}");
     }
 }
 
-/// Checks the histogram and the facets against the alerts that searches list. `search` has the
-/// parameters `condition`, `since` and `until`, in this order, and `alerts` is its result.
+/// Checks the histogram and facets against `alerts`, the results of `search`. `search` must contain
+/// `condition`, `since` and `until`, in that order.
 async fn check_charts(day: &Scenario, search: &[(&str, &str)], alerts: &[Value], context: &str) {
-    // The histogram has, for each priority, a list with the number of alerts in each step of time.
-    // Each list adds up to the number of listed alerts with that priority.
+    // For each priority, the histogram buckets add up to the number of matching alerts.
     let histogram = day
         .get(
             "/histogram",
             &[search, &[("steps", "7"), ("baseline", "true")]].concat(),
         )
         .await;
-    let sum = |steps: &Value| {
-        items(steps)
+    let sum = |buckets: &Value| {
+        items(buckets)
             .iter()
-            .map(|it| it.as_u64().unwrap())
+            .map(|count| count.as_u64().unwrap())
             .sum::<u64>()
     };
     let in_histogram = BTreeMap::from_iter(
@@ -402,15 +415,15 @@ async fn check_charts(day: &Scenario, search: &[(&str, &str)], alerts: &[Value],
             .as_object()
             .unwrap()
             .iter()
-            .map(|(name, steps)| (&**name, sum(steps))),
+            .map(|(name, buckets)| (&**name, sum(buckets))),
     );
     let mut listed = BTreeMap::new();
     alerts
         .iter()
-        .for_each(|it| *listed.entry(text(&it["priority"])).or_default() += 1);
+        .for_each(|alert| *listed.entry(text(&alert["priority"])).or_default() += 1);
     assert_eq!(in_histogram, listed, "{context}");
 
-    // The count of a facet's top value is what a search lists if it also requires that value.
+    // The count for a facet's top value matches a search narrowed to that value.
     let fields =
         ["rule", "tactic", "priority", "proc.name", "proc.aname"].map(|field| ("field", field));
     for facet in items(
@@ -418,13 +431,13 @@ async fn check_charts(day: &Scenario, search: &[(&str, &str)], alerts: &[Value],
             .await["facets"],
     ) {
         for value in items(&facet["values"]) {
-            // An empty condition does not parse, and then the term is searched alone.
+            // An empty condition doesn't parse, in which case the term is used on its own.
             let term = format!("{} = {}", text(&facet["field"]), value["value"]);
-            let (_, searched) = search[0];
+            let (_, base_condition) = search[0];
             let since = search[1];
             let until = search[2];
-            let condition = SearchCondition::parse_or_words(searched)
-                .map_or(term.clone(), |it| format!("{it} and {term}"));
+            let condition = SearchCondition::parse_or_words(base_condition)
+                .map_or(term.clone(), |base| format!("{base} and {term}"));
             assert_eq!(
                 value["alerts"],
                 day.list_alerts(&[("condition", &condition), since, until])
@@ -436,17 +449,17 @@ async fn check_charts(day: &Scenario, search: &[(&str, &str)], alerts: &[Value],
     }
 }
 
-/// Checks the numbers in the report of a random incident against the alerts that searches list.
-async fn check_incident(day: &Scenario, random: &mut StdRng, context: &str) {
+/// Checks the counts in a random incident's details against alert searches.
+async fn check_random_incident(day: &Scenario, rng: &mut StdRng, context: &str) {
     let incidents = day.get("/incidents", &[("limit", "5")]).await;
     let Some(id) = items(&incidents["incidents"])
-        .choose(random)
-        .map(|it| text(&it["id"]))
+        .choose(rng)
+        .map(|incident| text(&incident["id"]))
     else {
         return;
     };
 
-    // The incident and each entry of its timeline count the listed alerts.
+    // The counts for the incident and each timeline entry match the search results.
     let report = day.get(&format!("/incidents/{id}"), &[]).await;
     let alerts = day
         .list_alerts(&[
@@ -464,22 +477,21 @@ async fn check_incident(day: &Scenario, random: &mut StdRng, context: &str) {
             entry["alerts"],
             alerts
                 .iter()
-                .filter(|it| it["fingerprint"] == entry["alert"]["fingerprint"])
+                .filter(|alert| alert["fingerprint"] == entry["alert"]["fingerprint"])
                 .count(),
             "{context}"
         );
     }
 
-    // An artifact is a program, file or address of the incident. A search with its condition must
-    // give what the artifact reports: the number of alerts, the number of hosts outside of the
-    // incident, and the time of the oldest alert, which is listed last.
+    // Searching with an artifact's condition must reproduce its alert count, its number of hosts
+    // outside the incident, and its first-seen time.
     let artifacts = day.get(&format!("/incidents/{id}/artifacts"), &[]).await;
     assert!(!items(&artifacts["artifacts"]).is_empty(), "{context}");
     for artifact in items(&artifacts["artifacts"]) {
         let alerts = day
             .list_alerts(&[("condition", text(&artifact["condition"]))])
             .await;
-        let mut hosts = BTreeSet::from_iter(alerts.iter().map(|it| text(&it["hostname"])));
+        let mut hosts = BTreeSet::from_iter(alerts.iter().map(|alert| text(&alert["hostname"])));
         hosts.retain(|name| !items(&report["incident"]["hostnames"]).contains(&json!(name)));
         let listed = json!([
             alerts.len(),
@@ -499,22 +511,21 @@ async fn check_incident(day: &Scenario, random: &mut StdRng, context: &str) {
 }
 
 #[tokio::test]
-async fn file_in_another_workload_of_the_same_node_is_not_only_here() {
+async fn file_seen_in_another_workload_is_not_new() {
     check_other_workload("k8s.ns.name", "k8s.pod.name").await;
     check_other_workload("k8smeta.ns.name", "k8smeta.pod.name").await;
 }
 
-/// Checks that an artifact of an incident, here a file, is not new if another workload on the same
-/// node had it earlier. The alerts name their namespace and pod in these fields.
+/// Checks that a file artifact isn't marked as new if another workload on the same node used it
+/// earlier.
 async fn check_other_workload(namespace_field: &str, pod_field: &str) {
     let in_pod = |(rule, pod, file, seconds_ago): (&str, &str, &str, u64)| {
         let fields = json!({namespace_field: "shop", pod_field: pod, "fd.name": file, "fs.path.written": file});
         alert(seconds_ago, "node-1", "Warning", rule, &fields)
     };
 
-    // Each alert has a rule, a pod, a file and an age in seconds. The pods `cart-0` and
-    // `cart-1` belong to the workload `cart`, whose incident is listed first. The workload `db` has
-    // used the file `/x` before.
+    // Pods `cart-0` and `cart-1` belong to the `cart` workload, whose incident is listed first. The
+    // `db` workload used `/x` earlier.
     let alerts = [
         ("a", "db-0", "/x", 3),
         ("a", "cart-0", "/x", 2),
@@ -534,12 +545,12 @@ async fn check_other_workload(namespace_field: &str, pod_field: &str) {
         )
         .await;
 
-    let describe = |it: &Value| {
+    let describe = |artifact: &Value| {
         json!([
-            it["value"],
-            it["alerts"],
-            it["new"],
-            it["other_workload_names"]
+            artifact["value"],
+            artifact["alerts"],
+            artifact["new"],
+            artifact["other_workload_names"]
         ])
     };
 
@@ -551,21 +562,21 @@ async fn check_other_workload(namespace_field: &str, pod_field: &str) {
 }
 
 #[tokio::test]
-async fn user_with_a_scope_neither_sees_nor_changes_other_incidents() {
-    // Even the smallest generated day has three attacks with a critical alert, which are the first
-    // three incidents of the queue. Only one of them is in the namespace `shop`. An admin reads
-    // their IDs, and all later requests come from an analyst whose scope is that namespace.
+async fn scoped_user_cannot_access_other_incidents() {
+    // Even the smallest generated day has three critical attacks at the top of the queue, and only
+    // one is in the `shop` namespace. Get their IDs as an admin, then switch to an analyst scoped
+    // to that namespace.
     let alerts_min = 0;
     let (mut day, _) = generated_day(seeds().start, alerts_min);
     let incidents = first_incidents(&day).await;
     day.use_scope("k8s.ns.name = shop");
 
-    // For each of the three incidents, all routes agree on whether the user can find it.
+    // All routes must agree on whether each incident is visible.
     let mut visible = 0;
     for incident in incidents {
         let id = text(&incident["id"]);
         let (read_status, _) =
-            answer(day.request(Method::GET, &format!("/incidents/{id}"), &[])).await;
+            fetch_json(day.request(Method::GET, &format!("/incidents/{id}"), &[])).await;
         let acknowledge = json!({"action": "acknowledge"});
         let (write_status, _) = day
             .try_decide(std::slice::from_ref(&incident), acknowledge)
@@ -591,8 +602,7 @@ async fn user_with_a_scope_neither_sees_nor_changes_other_incidents() {
         visible += usize::from(read_status == StatusCode::OK);
     }
 
-    // Only one incident is in the scope. It is now acknowledged, so no open one is left in the
-    // queue.
+    // The only in-scope incident is now acknowledged, so the queue has no open incidents.
     let queue = day.get("/queue", &[]).await;
     assert_eq!(
         json!([

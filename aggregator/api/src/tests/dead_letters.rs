@@ -1,4 +1,4 @@
-//! Listing, resending and discarding dead letters.
+//! Tests for listing, resending and discarding dead letters.
 
 use tiercel_state::{ArchiveCursor, ArchivedBatch};
 
@@ -18,7 +18,7 @@ fn server() -> TestServer {
     };
 
     let mut state = server.cluster.state.lock().unwrap();
-    state.dead_letter_pending();
+    state.move_pending_to_dead_letters();
     state.apply(Command::AdvanceArchive { at: NOW, batch });
     drop(state);
     server
@@ -26,17 +26,20 @@ fn server() -> TestServer {
 
 pub(super) async fn post(server: &TestServer, action: &str, body: Value) -> (StatusCode, Value) {
     let url = format!("{}/api/v1/dead-letters/{action}", server.url);
-    answer(server.admin().post(url).json(&body)).await
+    fetch_json(server.admin().post(url).json(&body)).await
 }
 
 async fn listed_receivers(server: &TestServer, query: &str) -> Vec<Value> {
     let (_, list) = server.get(&format!("/api/v1/dead-letters?{query}")).await;
-    let letters = list["dead_letters"].as_array().unwrap();
-    letters.iter().map(|it| it["receiver"].clone()).collect()
+    let dead_letters = list["dead_letters"].as_array().unwrap();
+    dead_letters
+        .iter()
+        .map(|dead_letter| dead_letter["receiver"].clone())
+        .collect()
 }
 
 #[tokio::test]
-async fn one_list_has_notifications_and_archive_alerts() {
+async fn lists_notifications_and_archive_alerts_together() {
     let server = server();
 
     assert_eq!(listed_receivers(&server, "").await, ["audit", "logs"]);
@@ -49,7 +52,7 @@ async fn one_list_has_notifications_and_archive_alerts() {
 }
 
 #[tokio::test]
-async fn what_cannot_be_resent_stays_and_blocks_nothing_else() {
+async fn failed_resend_is_kept_and_does_not_block_others() {
     let server = server();
 
     let (_, response) = post(&server, "resend", json!({"all": true})).await;

@@ -1,15 +1,15 @@
-//! The queue, the pages of incidents and the decisions about them.
+//! Tests for the queue, incident details and triage.
 
 use std::time::Instant;
 
 use tiercel_alert::Alert;
 
-use super::scenario::{Scenario, alert, each, items, text};
+use super::scenario::{Scenario, alert, items, pluck, text};
 use super::*;
 
 pub(super) const READ: &str = "Sensitive file read";
 
-/// Returns the fields of `cat FILE` in a login of alice from this address.
+/// Returns the fields for alice running `cat FILE` after logging in from `address`.
 pub(super) fn login(address: &str, file: &str) -> Value {
     json!({
         "origin.kind": "login", "origin.user": "alice", "origin.address": address, "user.name": "root",
@@ -28,7 +28,7 @@ pub(super) fn pod_audit_alert(hostname: &str, priority: &str, user: &str) -> Ale
     }
 }
 
-/// Returns the fields of a backup that a scheduled job runs, when it reads this file.
+/// Returns the fields for a scheduled backup job reading `file`.
 pub(super) fn backup(file: &str) -> Value {
     json!({
         "origin.kind": "job", "origin.user": "root", "origin.name": "tar czf /backup/etc.tgz /etc", "user.name": "root",
@@ -36,7 +36,7 @@ pub(super) fn backup(file: &str) -> Value {
     })
 }
 
-/// Returns the alerts of one night's backup on these hosts. It reads three files on each.
+/// Returns the alerts from a nightly backup that reads three files on each host.
 pub(super) fn backups(seconds_ago: u64, hosts: &[&str]) -> Vec<Alert> {
     let files = ["/etc/shadow", "/etc/sudoers", "/etc/gshadow"];
     let on_host = |host| files.map(|file| alert(seconds_ago, host, "Warning", READ, &backup(file)));
@@ -56,7 +56,7 @@ async fn groups(scenario: &Scenario) -> Vec<Value> {
 }
 
 #[tokio::test]
-async fn login_from_a_new_address_inherits_no_decision_and_is_found_by_that_address() {
+async fn login_from_new_address_opens_new_incident() {
     let mut scenario = Scenario::new();
     let read_from = |address| {
         [alert(
@@ -77,20 +77,20 @@ async fn login_from_a_new_address_inherits_no_decision_and_is_found_by_that_addr
     scenario.resolve(&owner, "benign").await;
     scenario.send(&read_from("2001:db8::3"));
 
-    assert_eq!(scenario.pages(), 3);
+    assert_eq!(scenario.page_count(), 3);
     for address in ["192.0.2.2", "2001:db8::3"] {
-        let thief = scenario
+        let attacker = scenario
             .incident(&format!("origin.address = {address}"))
             .await;
         assert_eq!(
-            json!([thief["name"], thief["status"], thief["assignee"]]),
-            json!([format!("db-1, login of alice from {address}"), "open", null])
+            json!([attacker["name"], attacker["status"], attacker["assignee"]]),
+            json!([format!("db-1, login by alice from {address}"), "open", null])
         );
     }
 }
 
 #[tokio::test]
-async fn origin_fields_are_completed_and_are_matchers_without_a_warning() {
+async fn origin_fields_support_autocomplete_and_matchers() {
     let mut scenario = Scenario::new();
     scenario.send(&[
         alert(
@@ -102,7 +102,7 @@ async fn origin_fields_are_completed_and_are_matchers_without_a_warning() {
         ),
         web_shell(1, "web-1"),
     ]);
-    let fields = each(
+    let fields = pluck(
         items(&scenario.get("/fields", &[]).await["fields"]),
         "/name",
     );
@@ -121,18 +121,20 @@ async fn origin_fields_are_completed_and_are_matchers_without_a_warning() {
         );
 
         let facets = scenario.get("/facets", &[("field", field)]).await;
-        let values = each(items(&facets["facets"][0]["values"]), "/value");
+        let values = pluck(items(&facets["facets"][0]["values"]), "/value");
         assert!(items(&values).contains(&json!(value)), "{field}: {values}");
 
-        let test = format!("{field} = \"{value}\"");
-        let preview = scenario.get("/silences/preview", &[("match", &test)]).await;
+        let matcher = format!("{field} = \"{value}\"");
+        let preview = scenario
+            .get("/silences/preview", &[("match", &matcher)])
+            .await;
         assert_eq!(
             json!([preview["alerts"], preview["warnings"]]),
             json!([1, []]),
             "{field}"
         );
         assert_eq!(
-            scenario.list_alerts(&[("condition", &test)]).await.len(),
+            scenario.list_alerts(&[("condition", &matcher)]).await.len(),
             1,
             "{field}"
         );
@@ -140,22 +142,22 @@ async fn origin_fields_are_completed_and_are_matchers_without_a_warning() {
 }
 
 #[tokio::test]
-async fn single_critical_finding_comes_before_a_later_warning_with_many_findings() {
+async fn priority_outranks_recency_and_finding_count() {
     let mut scenario = Scenario::new();
     scenario.send(&[web_shell(600, "web-1")]);
     scenario.send(&backups(60, &["db-1", "db-2"]));
 
     assert_eq!(
-        each(&groups(&scenario).await, "/name"),
+        pluck(&groups(&scenario).await, "/name"),
         json!([
             "web-1, service apache2",
-            "2 hosts, scheduled job of root: tar czf /backup/etc.tgz /etc"
+            "2 hosts, scheduled job for root: tar czf /backup/etc.tgz /etc"
         ])
     );
 }
 
 #[tokio::test]
-async fn groups_of_one_priority_are_sorted_by_tactics_then_by_time_and_acknowledged_ones_follow() {
+async fn queue_sorts_by_tactics_then_time_with_acknowledged_last() {
     let mut scenario = Scenario::new();
     let read = |seconds_ago, address| {
         alert(
@@ -192,11 +194,11 @@ async fn groups_of_one_priority_are_sorted_by_tactics_then_by_time_and_acknowled
 
     let groups = groups(&scenario).await;
     assert_eq!(
-        each(&groups, "/name"),
+        pluck(&groups, "/name"),
         json!([
-            "db-1, login of alice from 192.0.2.1",
-            "db-1, login of alice from 192.0.2.3",
-            "db-1, login of alice from 192.0.2.2",
+            "db-1, login by alice from 192.0.2.1",
+            "db-1, login by alice from 192.0.2.3",
+            "db-1, login by alice from 192.0.2.2",
             "web-1, service apache2",
         ])
     );
@@ -222,12 +224,16 @@ async fn backup_on_three_hosts_is_one_group_and_one_thread() {
         "tar czf /backup/etc.tgz /etc → /etc/shadow"
     );
 
-    let messages: HashSet<_> = scenario.notifications.iter().map(|it| it.message).collect();
+    let messages: HashSet<_> = scenario
+        .notifications
+        .iter()
+        .map(|notification| notification.message)
+        .collect();
     assert_eq!(messages.len(), 1);
 }
 
 #[tokio::test]
-async fn group_names_the_incident_that_has_a_rule_that_the_others_lack() {
+async fn group_highlights_incident_with_additional_rules() {
     let mut scenario = Scenario::new();
     scenario.send(&backups(60, &["db-1", "db-2"]));
     scenario.send(&[alert(
@@ -242,21 +248,21 @@ async fn group_names_the_incident_that_has_a_rule_that_the_others_lack() {
     let group = &groups(&scenario).await[0];
     let incidents = items(&group["incidents"]);
     assert_eq!(
-        each(incidents, "/location"),
+        pluck(incidents, "/location"),
         json!(["db-2", "db-3", "db-1"])
     );
     assert_eq!(
-        each(incidents, "/additional_rules"),
+        pluck(incidents, "/additional_rules"),
         json!([["Login key added"], [], []])
     );
-    assert_eq!(each(items(&group["rules"]), "/incidents"), json!([3, 1]));
+    assert_eq!(pluck(items(&group["rules"]), "/incidents"), json!([3, 1]));
 }
 
-/// The agent `lab-7` floods the cluster with alerts. In one half, each alert names another job, and
-/// so makes a group of its own in the queue. The other half claims to come from many hosts, and joins
-/// the group of the sender `web-1`. The last few thousand alerts exceed the share of their sender.
+/// Agent `lab-7` floods the cluster. Half of its alerts each name a different job, which creates a
+/// separate group. The other half spoof many hostnames and join `web-1`'s group. The last few
+/// thousand alerts exceed the sender's quota.
 #[tokio::test]
-async fn flood_of_one_sender_leaves_the_others_on_the_first_page() {
+async fn flooding_sender_does_not_push_others_off_first_page() {
     const FLOOD: usize = 40_000;
 
     let mut scenario = Scenario::new();
@@ -285,7 +291,7 @@ async fn flood_of_one_sender_leaves_the_others_on_the_first_page() {
     let queue = scenario.get("/queue", &[]).await;
     let bytes = queue.to_string().len();
     eprintln!(
-        "the queue has {bytes} bytes and took {:?}: {}",
+        "queue response was {bytes} bytes and took {:?}: {}",
         started.elapsed(),
         queue["open"]
     );
@@ -298,9 +304,9 @@ async fn flood_of_one_sender_leaves_the_others_on_the_first_page() {
 
     let groups = items(&queue["groups"]);
     assert_eq!(groups.len(), 50);
-    assert_eq!(groups[49]["name"], "db-1, login of alice from 192.0.2.1");
+    assert_eq!(groups[49]["name"], "db-1, login by alice from 192.0.2.1");
     assert_eq!(
-        each(items(&queue["omitted"]), "/sender/name"),
+        pluck(items(&queue["omitted"]), "/sender/name"),
         json!(["lab-7"])
     );
 
@@ -308,11 +314,11 @@ async fn flood_of_one_sender_leaves_the_others_on_the_first_page() {
         .iter()
         .find(|group| group["rules"][0]["name"] == "Web shell")
         .unwrap();
-    assert!(items(&each(items(&shared["incidents"]), "/location")).contains(&json!("web-1")));
+    assert!(items(&pluck(items(&shared["incidents"]), "/location")).contains(&json!("web-1")));
 }
 
 #[tokio::test]
-async fn verdict_time_and_note_are_on_the_page_in_the_export_and_in_the_audit_log() {
+async fn resolution_appears_in_details_export_and_audit_log() {
     let mut scenario = Scenario::new();
     scenario.send(&[web_shell(60, "web-1")]);
     let incident = scenario.incident("hostname = web-1").await;
@@ -355,7 +361,7 @@ async fn verdict_time_and_note_are_on_the_page_in_the_export_and_in_the_audit_lo
 }
 
 #[tokio::test]
-async fn past_incidents_are_listed_by_status_verdict_assignee_group_and_time() {
+async fn filters_and_sorts_incident_list() {
     let mut scenario = Scenario::new();
     scenario.send(&[web_shell(7_200, "web-1"), web_shell(60, "web-2")]);
     scenario.send(&backups(30, &["db-1"]));
@@ -383,12 +389,12 @@ async fn past_incidents_are_listed_by_status_verdict_assignee_group_and_time() {
         (("until", "1h"), json!(["web-1"])),
     ] {
         let incidents = scenario.incidents(&[parameter]).await;
-        assert_eq!(each(&incidents, "/origin/host"), hosts, "{parameter:?}");
+        assert_eq!(pluck(&incidents, "/origin/host"), hosts, "{parameter:?}");
     }
 }
 
 #[tokio::test]
-async fn decision_does_not_cover_findings_that_its_author_has_not_seen() {
+async fn decision_does_not_cover_unseen_findings() {
     let mut scenario = Scenario::new();
     scenario.send(&backups(60, &["db-1", "db-2"]));
     let seen = items(&groups(&scenario).await[0]["incidents"]).to_vec();
@@ -400,7 +406,7 @@ async fn decision_does_not_cover_findings_that_its_author_has_not_seen() {
         &backup("/root/.ssh/authorized_keys"),
     )]);
 
-    // The resolution fails as a whole, and names the incident.
+    // The entire resolution fails, and the error names the changed incident.
     let resolve = json!({"action": "resolve", "classification": "benign"});
     let (status, error) = scenario.try_decide(&seen, resolve.clone()).await;
     assert_eq!(
@@ -410,21 +416,21 @@ async fn decision_does_not_cover_findings_that_its_author_has_not_seen() {
     assert!(text(&error["error"]["message"]).contains("db-2"), "{error}");
     assert_eq!(scenario.incidents(&[("status", "open")]).await.len(), 2);
 
-    // The acknowledgement holds only for the incident that has not changed.
+    // The acknowledgment applies only to the unchanged incident.
     scenario
         .decide(&seen, json!({"action": "acknowledge"}))
         .await;
     let open = scenario.incidents(&[("status", "open")]).await;
-    assert_eq!(each(&open, "/origin/host"), json!(["db-2"]));
+    assert_eq!(pluck(&open, "/origin/host"), json!(["db-2"]));
 
-    // A decision without a revision applies to the incident as it is now. The response lists the
-    // rules that were resolved, including the new one.
+    // A decision without a revision applies to the incident's current state. The response lists the
+    // resolved rules, including the new one.
     let resolved = scenario
         .decide(&[json!({"id": open[0]["id"]})], resolve)
         .await;
     assert_eq!(resolved[0]["status"], "resolved");
     assert_eq!(
-        each(items(&resolved[0]["rules"]), "/name"),
+        pluck(items(&resolved[0]["rules"]), "/name"),
         json!([READ, "Login key added"])
     );
 }
@@ -434,7 +440,7 @@ async fn invalid_decision_changes_nothing() {
     let mut scenario = Scenario::new();
     scenario.send(&[web_shell(60, "web-1")]);
     let incident = scenario.incident("hostname = web-1").await;
-    let one = [incident.clone()];
+    let single = [incident.clone()];
     let acknowledge = json!({"action": "acknowledge"});
 
     let partly_unknown = [
@@ -449,9 +455,9 @@ async fn invalid_decision_changes_nothing() {
     for (incidents, decision) in [
         (&[][..], acknowledge.clone()),
         (&[incident.clone(), incident.clone()], acknowledge),
-        (&one, json!({"action": "resolve"})),
-        (&one, json!({"action": "comment", "note": " "})),
-        (&one, json!({"action": "silence"})),
+        (&single, json!({"action": "resolve"})),
+        (&single, json!({"action": "comment", "note": " "})),
+        (&single, json!({"action": "silence"})),
     ] {
         let (status, error) = scenario.try_decide(incidents, decision).await;
         assert_eq!(status, StatusCode::BAD_REQUEST, "{error}");
@@ -460,7 +466,7 @@ async fn invalid_decision_changes_nothing() {
 }
 
 #[tokio::test]
-async fn acknowledged_incident_is_reopened_and_its_log_has_each_step() {
+async fn incident_log_records_each_triage_step() {
     let mut scenario = Scenario::new();
     scenario.send(&[web_shell(60, "web-1")]);
     let incident = [scenario.incident("hostname = web-1").await];
@@ -486,7 +492,7 @@ async fn acknowledged_incident_is_reopened_and_its_log_has_each_step() {
 
     let details = scenario.details(&incident[0]).await;
     assert_eq!(
-        each(items(&details["log"]), "/kind"),
+        pluck(items(&details["log"]), "/kind"),
         json!([
             "notified",
             "acknowledged",
@@ -497,9 +503,10 @@ async fn acknowledged_incident_is_reopened_and_its_log_has_each_step() {
     );
 }
 
-/// The workload has a warning on the user's node, and a critical alert on another node.
+/// The workload has a warning on a node in the user's scope, and a critical alert on a node outside
+/// it.
 #[tokio::test]
-async fn user_with_a_scope_neither_reads_nor_decides_the_hidden_part_of_an_incident() {
+async fn scoped_user_cannot_read_or_triage_hidden_alerts() {
     let mut scenario = Scenario::new();
     let in_pod = |pod| json!({"k8s.ns.name": "shop", "k8s.pod.name": pod, "proc.cmdline": pod});
     scenario.send(&[alert(60, "node-1", "Warning", READ, &in_pod("cart-0"))]);
@@ -522,7 +529,7 @@ async fn user_with_a_scope_neither_reads_nor_decides_the_hidden_part_of_an_incid
     scenario.use_scope("hostname = node-1");
     let details = scenario.details(&incident[0]).await;
     assert_eq!(
-        each(items(&details["log"]), "/kind"),
+        pluck(items(&details["log"]), "/kind"),
         json!(["notified", "acknowledged", "new_findings"])
     );
     assert_eq!(
@@ -556,23 +563,23 @@ async fn user_with_a_scope_neither_reads_nor_decides_the_hidden_part_of_an_incid
         );
     }
 
-    // A user who sees every alert can decide, and reads only the own note.
+    // A scoped user who can see every alert can triage the incident, but sees only their own notes.
     scenario.use_scope("k8s.ns.name = shop");
     scenario
         .decide(&current, json!({"action": "acknowledge", "note": "mine"}))
         .await;
     let details = scenario.details(&current[0]).await;
     assert_eq!(
-        each(items(&details["log"]), "/note"),
+        pluck(items(&details["log"]), "/note"),
         json!(["", "", "", "mine"])
     );
 }
 
-/// Lets each agent report these addresses.
+/// Applies a heartbeat with the given addresses for each agent.
 fn report_addresses(scenario: &Scenario, agents: &[(&str, &[&str])]) {
     let names: Vec<_> = agents.iter().map(|(name, _)| (*name, "")).collect();
     let Command::UpdateAgents(mut command) = heartbeats(&names) else {
-        unreachable!("heartbeats update agents");
+        unreachable!("`heartbeats` returns `UpdateAgents`");
     };
 
     for (update, (_, addresses)) in command.updates.iter_mut().zip(agents) {
@@ -590,24 +597,24 @@ fn report_addresses(scenario: &Scenario, agents: &[(&str, &[&str])]) {
         .apply(Command::UpdateAgents(command));
 }
 
-/// Returns the host and the reason of each incident that is related to the one with this condition.
+/// Returns `HOST: REASON` for each incident related to the incident that matches `condition`.
 async fn related(scenario: &Scenario, condition: &str) -> Vec<String> {
     let details = scenario.details(&scenario.incident(condition).await).await;
     let related = items(&details["related"]).iter();
     related
-        .map(|it| {
+        .map(|relation| {
             format!(
                 "{}: {}",
-                text(&it["incident"]["origin"]["host"]),
-                text(&it["reason"])
+                text(&relation["incident"]["origin"]["host"]),
+                text(&relation["reason"])
             )
         })
         .collect()
 }
 
-/// An intruder in the web server of `web-1` logs in to `db-1` and `db-2`.
+/// An attacker compromises the web server on `web-1`, then logs in to `db-1` and `db-2`.
 #[tokio::test]
-async fn hops_of_an_intrusion_are_related_in_both_directions_and_are_decided_together() {
+async fn lateral_movement_links_incidents_both_ways() {
     let mut scenario = Scenario::new();
     let read = |seconds_ago, host, address| {
         alert(
@@ -637,22 +644,22 @@ async fn hops_of_an_intrusion_are_related_in_both_directions_and_are_decided_tog
     assert_eq!(
         related(&scenario, "hostname = web-1").await,
         [
-            "db-2: a login that came from web-1 (192.0.2.10)",
-            "db-1: a login that came from web-1 (192.0.2.10)"
+            "db-2: login from web-1 (192.0.2.10)",
+            "db-1: login from web-1 (192.0.2.10)"
         ]
     );
     assert_eq!(
         related(&scenario, "hostname = db-1").await,
         [
             "web-1: this login came from web-1 (192.0.2.10)",
-            "db-2: also a login from 192.0.2.10"
+            "db-2: another login from 192.0.2.10"
         ]
     );
 
     let details = scenario
         .details(&scenario.incident("hostname = db-1").await)
         .await;
-    let others = each(items(&details["related"]), "/incident");
+    let others = pluck(items(&details["related"]), "/incident");
     scenario
         .resolve(
             &[items(&others), &[details["incident"].clone()]].concat(),
@@ -660,29 +667,29 @@ async fn hops_of_an_intrusion_are_related_in_both_directions_and_are_decided_tog
         )
         .await;
     let open = scenario.incidents(&[("status", "open")]).await;
-    assert_eq!(each(&open, "/origin/host"), json!(["db-3", "long-ago"]));
+    assert_eq!(pluck(&open, "/origin/host"), json!(["db-3", "long-ago"]));
 
     scenario.use_scope("hostname glob db-*");
     assert_eq!(
         related(&scenario, "hostname = db-1").await,
-        ["db-2: also a login from 192.0.2.10"]
+        ["db-2: another login from 192.0.2.10"]
     );
 }
 
 #[tokio::test]
-async fn same_activity_on_another_host_is_related_if_it_is_near_in_time() {
+async fn concurrent_activity_on_another_host_is_related() {
     let mut scenario = Scenario::new();
     scenario.send(&backups(3 * 3_600, &["db-1"]));
     scenario.send(&backups(60, &["db-2", "db-3"]));
 
     assert_eq!(
         related(&scenario, "hostname = db-2").await,
-        ["db-3: began with the same rule and program"]
+        ["db-3: started with the same rule and program"]
     );
 }
 
 #[tokio::test]
-async fn entry_point_in_a_container_is_the_nearest_ancestor_that_is_no_shell() {
+async fn container_entry_point_is_nearest_non_shell_ancestor() {
     let mut scenario = Scenario::new();
     let fields = json!({
         "k8s.ns.name": "shop", "k8s.pod.name": "cart-0", "user.name": "app", "proc.pname": "sh", "proc.aname[2]": "java",
@@ -699,7 +706,7 @@ async fn entry_point_in_a_container_is_the_nearest_ancestor_that_is_no_shell() {
 }
 
 #[tokio::test]
-async fn incident_shows_the_advice_of_its_rules_and_rules_show_their_verdicts() {
+async fn incidents_show_advice_and_rules_show_classifications() {
     let mut scenario = Scenario::new();
     scenario.send(&backups(60, &["db-1", "db-2", "db-3"]));
     scenario.send(&[alert(50, "db-1", "Critical", "Miner", &backup("/tmp/x"))]);
@@ -716,7 +723,7 @@ async fn incident_shows_the_advice_of_its_rules_and_rules_show_their_verdicts() 
 
     let attack = scenario.incident("rule = Miner").await;
     assert_eq!(
-        each(items(&scenario.details(&attack).await["advice"]), "/text"),
+        pluck(items(&scenario.details(&attack).await["advice"]), "/text"),
         json!([
             "check Miner. Then relax.",
             "check Sensitive file read. Then relax."
@@ -729,7 +736,7 @@ async fn incident_shows_the_advice_of_its_rules_and_rules_show_their_verdicts() 
     scenario.resolve(&[attack], "true_positive").await;
     let rules = scenario.get("/rules", &[]).await;
     assert_eq!(
-        each(items(&rules["rules"]), "/verdicts"),
+        pluck(items(&rules["rules"]), "/verdicts"),
         json!([
             {"true_positive": 1, "benign": 0, "false_positive": 0},
             {"true_positive": 1, "benign": 2, "false_positive": 0},

@@ -1,4 +1,4 @@
-//! Decisions that come from a notification: through its links, or from PagerDuty.
+//! Tests for triage from a notification, through its action links or PagerDuty.
 
 use ring::hmac;
 use tiercel_alert::{IncidentGroupKey, Priority};
@@ -7,10 +7,10 @@ use tiercel_proto::AlertId;
 use tiercel_state::{NotificationId, UnixMillis};
 
 use super::incidents::{READ, backup, backups, login, pod_audit_alert};
-use super::scenario::{LINK_KEY, Scenario, alert, each, text};
+use super::scenario::{LINK_KEY, Scenario, alert, pluck, text};
 use super::*;
 
-/// Returns the URL of a signed link, as a notification has it.
+/// Returns a signed action link like the ones in notifications.
 fn link(scenario: &Scenario, action: LinkAction) -> String {
     let link = ActionLink {
         receiver: "chat".into(),
@@ -21,7 +21,7 @@ fn link(scenario: &Scenario, action: LinkAction) -> String {
     format!("{}/actions/{}", scenario.server.url, link.sign(&LINK_KEY))
 }
 
-/// Opens a link without a login, and returns the page.
+/// Opens a link anonymously and returns the page.
 async fn open(scenario: &Scenario, url: &str) -> String {
     let response = scenario.server.anonymous().get(url).send().await.unwrap();
     let policy = response.headers()["content-security-policy"]
@@ -34,7 +34,7 @@ async fn open(scenario: &Scenario, url: &str) -> String {
     response.text().await.unwrap()
 }
 
-/// Submits the form of a page without a login, as a browser does.
+/// Submits the page's form anonymously, like a browser would.
 async fn confirm(scenario: &Scenario, url: &str, page: &str) -> StatusCode {
     let (_, rest) = page.split_once("name=\"seen\" value=\"").expect(page);
     let (seen, _) = rest.split_once('"').unwrap();
@@ -49,11 +49,11 @@ fn id(incident: &Value) -> AlertId {
     text(&incident["id"]).parse().unwrap()
 }
 
-/// Returns the hosts of the incidents with this status, in alphabetical order.
-async fn hosts(scenario: &Scenario, status: &str) -> Value {
+/// Returns the sorted hosts of all incidents with the given status.
+async fn hosts_with_status(scenario: &Scenario, status: &str) -> Value {
     let mut incidents = scenario.incidents(&[("status", status)]).await;
     incidents.sort_by_key(|incident| incident["name"].to_string());
-    each(&incidents, "/origin/host")
+    pluck(&incidents, "/origin/host")
 }
 
 fn silences(scenario: &Scenario) -> Vec<String> {
@@ -65,7 +65,7 @@ fn silences(scenario: &Scenario) -> Vec<String> {
 }
 
 #[tokio::test]
-async fn link_shows_its_incident_and_needs_a_confirmation_but_no_login() {
+async fn link_requires_confirmation_but_not_login() {
     let mut scenario = Scenario::new();
     scenario.send(&[alert(
         60,
@@ -84,14 +84,14 @@ async fn link_shows_its_incident_and_needs_a_confirmation_but_no_login() {
 
     let page = open(&scenario, &url).await;
     assert!(
-        page.contains("<li>db-1, login of alice from 192.0.2.1: &lt;b&gt;{content}</li>"),
+        page.contains("<li>db-1, login by alice from 192.0.2.1: &lt;b&gt;{content}</li>"),
         "{page}"
     );
     assert_eq!(
         confirm(&scenario, &format!("{url}A"), &page).await,
         StatusCode::FORBIDDEN
     );
-    assert_eq!(hosts(&scenario, "open").await, json!(["db-1"]));
+    assert_eq!(hosts_with_status(&scenario, "open").await, json!(["db-1"]));
 
     assert_eq!(confirm(&scenario, &url, &page).await, StatusCode::OK);
     let details = scenario.details(&incident).await;
@@ -107,11 +107,14 @@ async fn link_shows_its_incident_and_needs_a_confirmation_but_no_login() {
     // Once the incident is resolved, the link no longer changes it.
     scenario.resolve(&[incident], "benign").await;
     assert_eq!(confirm(&scenario, &url, &page).await, StatusCode::CONFLICT);
-    assert_eq!(hosts(&scenario, "resolved").await, json!(["db-1"]));
+    assert_eq!(
+        hosts_with_status(&scenario, "resolved").await,
+        json!(["db-1"])
+    );
 }
 
 #[tokio::test]
-async fn link_of_a_group_acknowledges_only_what_its_page_has_shown() {
+async fn group_link_acknowledges_only_displayed_incidents() {
     let mut scenario = Scenario::new();
     scenario.send(&backups(60, &["db-1", "db-2"]));
     scenario.send(&backups(30, &["after-message"]));
@@ -128,7 +131,7 @@ async fn link_of_a_group_acknowledges_only_what_its_page_has_shown() {
         "{page}"
     );
 
-    // One incident gets a new finding, and somebody adds another incident to the form.
+    // Add a finding to one incident, and tamper with the form to include another incident.
     scenario.send(&[alert(
         0,
         "db-2",
@@ -143,13 +146,13 @@ async fn link_of_a_group_acknowledges_only_what_its_page_has_shown() {
 
     assert_eq!(confirm(&scenario, &url, &page).await, StatusCode::OK);
     assert_eq!(
-        hosts(&scenario, "open").await,
+        hosts_with_status(&scenario, "open").await,
         json!(["after-message", "db-2"])
     );
 }
 
 #[tokio::test]
-async fn link_silences_one_rule_of_the_origin_of_its_incident() {
+async fn link_silences_one_rule_for_incident_origin() {
     let mut scenario = Scenario::new();
     let fields = login("192.0.2.1", "/etc/shadow");
     scenario.send(&[
@@ -181,10 +184,10 @@ async fn link_silences_one_rule_of_the_origin_of_its_incident() {
         )]
     );
 
-    // A link whose incident is gone must not silence the whole host instead.
-    let gone = link(&scenario, silence(Some(testing::alert_id(9))));
+    // If the incident no longer exists, the link must not fall back to silencing the whole host.
+    let stale_link = link(&scenario, silence(Some(testing::alert_id(9))));
     assert_eq!(
-        confirm(&scenario, &gone, &page).await,
+        confirm(&scenario, &stale_link, &page).await,
         StatusCode::NOT_FOUND
     );
 
@@ -201,7 +204,7 @@ async fn link_silences_one_rule_of_the_origin_of_its_incident() {
 }
 
 #[tokio::test]
-async fn link_does_not_silence_a_program_that_its_page_has_not_shown() {
+async fn link_does_not_silence_unseen_program() {
     let mut scenario = Scenario::new();
     let read_by = |program| {
         [alert(
@@ -229,7 +232,7 @@ async fn link_does_not_silence_a_program_that_its_page_has_not_shown() {
 }
 
 #[tokio::test]
-async fn link_silences_only_the_kubernetes_users_of_alerts_like_those_of_its_message() {
+async fn link_silences_only_kubernetes_users_from_matching_alerts() {
     for (priority, expected) in [
         (Priority::Warning, &["kim"][..]),
         (Priority::Informational, &["ivy", "kim"]),
@@ -278,8 +281,7 @@ async fn link_refuses_to_create_more_than_100_silences() {
     assert!(page.contains("more than 100 silences"), "{page}");
 }
 
-/// Returns the body with which PagerDuty reports that a person has acknowledged or resolved the
-/// incident with this key.
+/// Returns the webhook body that PagerDuty sends when a user acknowledges or resolves an incident.
 fn pagerduty_event(event: &str, key: &str) -> String {
     let body = r#"{"event":{"id":"01","event_type":"incident.EVENT","resource_type":"incident","agent":{"id":"P1","summary":"Ada Lovelace","type":"user_reference"},"client":{"name":"PagerDuty"},"data":{"id":"P2","type":"incident","incident_key":"KEY"}}}"#;
     body.replace("EVENT", event).replace("KEY", key)
@@ -296,8 +298,8 @@ async fn post_event(server: &TestServer, body: &str, signatures: &str) -> Status
     request.body(body.to_owned()).send().await.unwrap().status()
 }
 
-/// Reports an event about the first message that PagerDuty has received.
-async fn report(scenario: &Scenario, event: &str) {
+/// Posts a signed webhook event for the first message sent to PagerDuty.
+async fn send_webhook(scenario: &Scenario, event: &str) {
     let body = pagerduty_event(event, &scenario.notifications[0].message.to_string());
     let key = hmac::Key::new(hmac::HMAC_SHA256, b"webhook-secret-of-a-test");
     let signature = format!("v1={}", hex::encode(hmac::sign(&key, body.as_bytes())));
@@ -307,65 +309,65 @@ async fn report(scenario: &Scenario, event: &str) {
     );
 }
 
-/// The signature was computed with Python's `hmac`, from the webhook secret of the test server.
+/// The signature was computed with Python's `hmac` module, using the test server's webhook secret.
 #[tokio::test]
-async fn event_from_pagerduty_needs_one_right_signature() {
+async fn pagerduty_webhook_requires_one_valid_signature() {
     let server = TestServer::with_alerts(0);
     let body = pagerduty_event("acknowledged", "0000000000000000000000000000feed");
-    let right = "v1=acd60cc84c4dde81e94187a6b60bf7906c98afc768a2e673e220ae1f98392abc";
-    let wrong = format!("v1={}", "0".repeat(64));
+    let valid = "v1=acd60cc84c4dde81e94187a6b60bf7906c98afc768a2e673e220ae1f98392abc";
+    let invalid = format!("v1={}", "0".repeat(64));
 
     assert_eq!(
-        post_event(&server, &body, &wrong).await,
+        post_event(&server, &body, &invalid).await,
         StatusCode::FORBIDDEN
     );
     assert_eq!(
-        post_event(&server, &format!("{body} "), right).await,
+        post_event(&server, &format!("{body} "), valid).await,
         StatusCode::FORBIDDEN
     );
     assert_eq!(
-        post_event(&server, &body, &format!("{wrong},{right}")).await,
+        post_event(&server, &body, &format!("{invalid},{valid}")).await,
         StatusCode::OK
     );
 }
 
 #[tokio::test]
-async fn pagerduty_decides_about_the_incidents_of_its_message_but_replaces_no_verdict() {
+async fn pagerduty_triage_keeps_existing_classification() {
     let mut scenario = Scenario::new();
     scenario.send(&backups(600, &["db-1", "db-2"]));
     scenario.run_timers(NOW);
 
-    report(&scenario, "acknowledged").await;
+    send_webhook(&scenario, "acknowledged").await;
     let acknowledged = scenario
         .incidents(&[("assignee", "Ada Lovelace (PagerDuty)")])
         .await;
     assert_eq!(
-        each(&acknowledged, "/status"),
+        pluck(&acknowledged, "/status"),
         json!(["acknowledged", "acknowledged"])
     );
 
     scenario
         .resolve(&[scenario.incident("hostname = db-1").await], "benign")
         .await;
-    report(&scenario, "resolved").await;
-    for (host, verdict) in [("db-1", "benign"), ("db-2", "true_positive")] {
+    send_webhook(&scenario, "resolved").await;
+    for (host, classification) in [("db-1", "benign"), ("db-2", "true_positive")] {
         let incident = scenario.incident(&format!("hostname = {host}")).await;
-        assert_eq!(incident["classification"], verdict, "{host}");
+        assert_eq!(incident["classification"], classification, "{host}");
     }
 }
 
 #[tokio::test]
-async fn resolution_in_pagerduty_leaves_an_incident_with_an_unsent_finding_in_the_queue() {
+async fn pagerduty_cannot_resolve_incident_with_unsent_finding() {
     let mut scenario = Scenario::new();
     let read = |file| alert(0, "db-1", "Warning", READ, &login("192.0.2.1", file));
     scenario.send(&[read("/etc/shadow"), read("/etc/sudoers")]);
     assert_eq!(
-        scenario.pages(),
+        scenario.page_count(),
         1,
-        "the second finding waits for the next reply"
+        "the second finding should be held for the next reply"
     );
 
-    report(&scenario, "resolved").await;
+    send_webhook(&scenario, "resolved").await;
     let incident = scenario.incident("hostname = db-1").await;
     assert_eq!(
         json!([incident["status"], incident["assignee"]]),

@@ -1,4 +1,4 @@
-//! The API over real TLS, as operators, scripts and browsers use it.
+//! Tests that exercise the API over real TLS, the way operators, scripts and browsers do.
 
 mod bundles;
 mod day;
@@ -41,12 +41,12 @@ const TOKEN: &str = "0123456789abcdef0123456789abcdef";
 struct TestServer {
     url: String,
     cluster: Arc<FakeCluster>,
-    folder: tempfile::TempDir,
+    dir: tempfile::TempDir,
     history: Arc<tiercel_history::History>,
-    _history_folder: tempfile::TempDir,
+    _history_dir: tempfile::TempDir,
 }
 
-fn issue(authority: &Ca, folder: &Path, role: Role, name: &str) -> Credentials {
+fn issue(authority: &Ca, dir: &Path, role: Role, name: &str) -> Credentials {
     let validity = Validity::days(SystemTime::now(), 1);
     let request = Request {
         role,
@@ -58,17 +58,17 @@ fn issue(authority: &Ca, folder: &Path, role: Role, name: &str) -> Credentials {
     let pair = authority
         .issue(&request)
         .unwrap()
-        .save(folder, role, name)
+        .save(dir, role, name)
         .unwrap();
     let files = TlsFiles {
-        ca: folder.join("ca.pem"),
+        ca: dir.join("ca.pem"),
         certificate: pair.certificate,
         key: pair.key,
     };
     Credentials::load(files, role).unwrap()
 }
 
-fn issue_client(authority: &Ca, folder: &Path, client_role: ClientRole) {
+fn issue_client(authority: &Ca, dir: &Path, client_role: ClientRole) {
     let (name, validity) = (
         client_role.to_string(),
         Validity::days(SystemTime::now(), 1),
@@ -83,47 +83,47 @@ fn issue_client(authority: &Ca, folder: &Path, client_role: ClientRole) {
     authority
         .issue_with_role(&request, client_role)
         .unwrap()
-        .save(folder, Role::Client, &name)
+        .save(dir, Role::Client, &name)
         .unwrap();
 }
 
 impl TestServer {
     fn with_alerts(alerts: u64) -> Self {
-        Self::open(alerts, None)
+        Self::start(alerts, None)
     }
 
     fn with_alerts_and_viewer_token(alerts: u64, token: &str) -> Self {
-        Self::open(alerts, Some(token))
+        Self::start(alerts, Some(token))
     }
 
-    /// Starts a server with a fake cluster and with this many alerts in its history. `token` is the
-    /// secret of a configured API token with the role viewer.
-    fn open(alerts: u64, token: Option<&str>) -> Self {
-        // A new CA issues certificates for the server, a client of each role, and an agent.
-        let folder = tempfile::tempdir().unwrap();
+    /// Starts a server with a fake cluster and the given number of alerts in its history. If set,
+    /// `token` is configured as an API token with the `viewer` role.
+    fn start(alerts: u64, token: Option<&str>) -> Self {
+        // Issue certificates for the server, an agent and one client per role.
+        let dir = tempfile::tempdir().unwrap();
         let authority = Ca::create("tiercel", Validity::days(SystemTime::now(), 1)).unwrap();
-        authority.save(folder.path()).unwrap();
-        let own = issue(&authority, folder.path(), Role::Aggregator, "aggregator-1");
+        authority.save(dir.path()).unwrap();
+        let credentials = issue(&authority, dir.path(), Role::Aggregator, "aggregator-1");
         for role in ClientRole::ALL {
-            issue_client(&authority, folder.path(), role);
+            issue_client(&authority, dir.path(), role);
         }
-        issue(&authority, folder.path(), Role::Agent, "web-1");
+        issue(&authority, dir.path(), Role::Agent, "web-1");
         let agent_ca = authority
-            .create_agent_ca(folder.path(), Validity::days(SystemTime::now(), 1))
+            .create_agent_ca(dir.path(), Validity::days(SystemTime::now(), 1))
             .unwrap();
         let agent_ca = tiercel_aggregator_config::AgentCaSettings {
             files: agent_ca,
             renewal_grace: Duration::from_secs(90 * 24 * 3600),
             kubernetes: None,
         };
-        let agent_ca = AgentCa::new(&agent_ca, folder.path().join("ca.pem"), "tiercel");
+        let agent_ca = AgentCa::new(&agent_ca, dir.path().join("ca.pem"), "tiercel");
 
-        // The receiver `audit` gets all alerts, and writes them to a file. The receiver `pagerduty`
-        // uses one secret for both of its keys.
+        // The `audit` receiver writes all alerts to a file. The `pagerduty` receiver uses the same
+        // secret for both of its keys.
         let cluster = FakeCluster::new();
-        let (history_folder, history) = testing::history(alerts);
-        let path = folder.path().join("alerts.jsonl");
-        let secret = folder.path().join("secret");
+        let (history_dir, history) = testing::history(alerts);
+        let path = dir.path().join("alerts.jsonl");
+        let secret = dir.path().join("secret");
         std::fs::write(&secret, "webhook-secret-of-a-test\n").unwrap();
         let receivers = testing::receivers(&format!(
             "[{{name: audit, mode: notify, file: {{path: {}}}}},
@@ -136,7 +136,7 @@ impl TestServer {
             .into_iter();
         let api = Api {
             notes: Arc::default(),
-            node_name: "aggregator-1".into(),
+            member_name: "aggregator-1".into(),
             view: cluster.clone(),
             operations: cluster.clone(),
             agents: cluster.clone(),
@@ -152,62 +152,61 @@ impl TestServer {
             auth: Arc::new(Authenticator::new(tokens.collect(), ApiProxy::default())),
             agent_ca: Some(Arc::new(agent_ca)),
             cluster_keys: None,
-            secrets: tiercel_aggregator_config::SecretFiles::new(folder.path()),
+            secrets: tiercel_aggregator_config::SecretFiles::new(dir.path()),
             streams: StreamPermits::default(),
         };
 
         let listener = std::net::TcpListener::bind(("127.0.0.1", 0)).unwrap();
         let url = format!("https://{}", listener.local_addr().unwrap());
-        serve(listener, &own, api).unwrap();
+        serve(listener, &credentials, api).unwrap();
         Self {
             url,
             cluster,
-            folder,
+            dir,
             history,
-            _history_folder: history_folder,
+            _history_dir: history_dir,
         }
     }
 
-    fn files(&self, pair: &str) -> TlsFiles {
-        let folder = self.folder.path();
+    fn files(&self, file_stem: &str) -> TlsFiles {
+        let dir = self.dir.path();
         TlsFiles {
-            ca: folder.join("ca.pem"),
-            certificate: folder.join(format!("{pair}.pem")),
-            key: folder.join(format!("{pair}.key")),
+            ca: dir.join("ca.pem"),
+            certificate: dir.join(format!("{file_stem}.pem")),
+            key: dir.join(format!("{file_stem}.key")),
         }
     }
 
-    fn client_of(&self, tls: &ClientTls) -> Client {
+    fn client_with_tls(&self, tls: &ClientTls) -> Client {
         Client::builder()
             .tls_backend_preconfigured(tls.web_config())
             .build()
             .unwrap()
     }
 
-    /// Returns a client with the certificate `admin`.
     fn admin(&self) -> Client {
         self.client(ClientRole::Admin)
     }
 
-    /// Returns a client whose certificate has the name of its role.
+    /// Returns a client whose certificate has the given role and is named after it.
     fn client(&self, role: ClientRole) -> Client {
         let files = self.files(&format!("client-{role}"));
-        self.client_of(&ClientTls::new(
+        self.client_with_tls(&ClientTls::new(
             &Credentials::load(files, Role::Client).unwrap(),
         ))
     }
 
-    /// Returns the secrets of a new session and a new token of a user with this role.
+    /// Creates an unscoped user and returns a session secret and a token secret.
     fn add_user(&self, role: ClientRole) -> [(&'static str, String); 2] {
-        self.add_user_with(Access {
+        self.add_user_with_access(Access {
             role,
             scope: Text::default(),
         })
     }
 
-    /// Creates a user with this access, and returns the secrets of a session and a token of that
-    /// user. The user is named after the role, and replaces an earlier user with this name.
-    fn add_user_with(&self, access: Access) -> [(&'static str, String); 2] {
+    /// Creates a user named after the role, replacing any existing one, and returns a session
+    /// secret and a token secret.
+    fn add_user_with_access(&self, access: Access) -> [(&'static str, String); 2] {
         let user = Text::from(access.role.name());
         let [(session, session_hash), (token, hash)] = [(); 2].map(|()| new_secret(&user));
         let token_data = ApiToken {
@@ -218,8 +217,8 @@ impl TestServer {
             last_used_at: None,
         };
 
-        // The user has no password. The changes are applied directly to the state, so the login
-        // needs no proof. The removal has no effect if there is no earlier user.
+        // The changes are applied directly to the state, so no password is needed. `RemoveUser` is
+        // a no-op if the user doesn't exist.
         let login = LoginMethod::None;
         for change in [
             AccountChange::RemoveUser { user: user.clone() },
@@ -230,7 +229,7 @@ impl TestServer {
             },
             AccountChange::LogIn {
                 user: user.clone(),
-                proved: login,
+                credential: login,
                 session: session_hash,
             },
             AccountChange::AddToken {
@@ -256,10 +255,10 @@ impl TestServer {
 
     /// Returns a client without a certificate.
     fn anonymous(&self) -> Client {
-        self.client_of(&ClientTls::anonymous(&self.folder.path().join("ca.pem")).unwrap())
+        self.client_with_tls(&ClientTls::anonymous(&self.dir.path().join("ca.pem")).unwrap())
     }
 
-    /// Method, URL and permission of each route.
+    /// Returns the method, URL and permission of each route.
     fn routes(&self) -> Vec<(Method, String, Permission)> {
         let all = [
             (routes::V1, routes::v1()),
@@ -268,7 +267,7 @@ impl TestServer {
         ];
         let all = all
             .into_iter()
-            .flat_map(|(prefix, all)| all.into_iter().map(move |it| (prefix, it)));
+            .flat_map(|(prefix, all)| all.into_iter().map(move |endpoint| (prefix, endpoint)));
         let route = |(prefix, endpoint): (&str, Endpoint)| {
             let path = endpoint
                 .path
@@ -285,28 +284,25 @@ impl TestServer {
     }
 
     async fn get(&self, path: &str) -> (StatusCode, Value) {
-        answer(self.admin().get(format!("{}{path}", self.url))).await
+        fetch_json(self.admin().get(format!("{}{path}", self.url))).await
     }
 }
 
-async fn answer(request: RequestBuilder) -> (StatusCode, Value) {
+async fn fetch_json(request: RequestBuilder) -> (StatusCode, Value) {
     let response = request.send().await.unwrap();
     assert_eq!(response.headers()["content-type"], "application/json");
     (response.status(), response.json().await.unwrap())
 }
 
-/// The history has alerts 1 to 3, which are read in pages of two. Alert `n` arrived `n`
-/// milliseconds after 10:33:20. All test alerts come from agent `web-1`, have the fingerprint
-/// `feed`, and were sent to the receiver `audit`.
 #[tokio::test]
-async fn alerts_come_newest_first_with_our_keys_and_those_of_falco() {
+async fn lists_alerts_newest_first_with_metadata() {
     let server = TestServer::with_alerts(3);
     let (status, page) = server.get("/api/v1/alerts?limit=2").await;
     assert_eq!(status, StatusCode::OK);
 
-    // The first page begins with alert 3: its JSON from Falco, and the keys that Tiercel adds.
+    // The first page starts with alert 3: its Falco JSON plus the keys that Tiercel adds.
     let mut expected: Value = serde_json::from_str(&testing::falco_json(3, "web-1")).unwrap();
-    let ours = json!({
+    let metadata = json!({
         "id": testing::alert_id(3).to_string(),
         "received_at": "2026-11-23T10:33:20.003Z",
         "fingerprint": "0000000000000000000000000000feed",
@@ -318,11 +314,11 @@ async fn alerts_come_newest_first_with_our_keys_and_those_of_falco() {
     expected
         .as_object_mut()
         .unwrap()
-        .extend(ours.as_object().unwrap().clone());
+        .extend(metadata.as_object().unwrap().clone());
     assert_eq!(page["alerts"][0], expected);
     assert_eq!(page["alerts"].as_array().unwrap().len(), 2);
 
-    // The second page has the oldest of the three alerts, and is the last.
+    // The second and final page contains the oldest alert.
     let cursor = page["next_cursor"].as_str().unwrap();
     let (_, last) = server
         .get(&format!("/api/v1/alerts?limit=2&cursor={cursor}"))
@@ -333,7 +329,7 @@ async fn alerts_come_newest_first_with_our_keys_and_those_of_falco() {
     );
     assert_eq!(last["next_cursor"], Value::Null);
 
-    // No alert is newer than the head of the first page.
+    // There are no alerts after the first page's `head`.
     let head = page["head"].as_str().unwrap();
     let (_, newer) = server.get(&format!("/api/v1/alerts?after={head}")).await;
     assert_eq!(
@@ -343,7 +339,7 @@ async fn alerts_come_newest_first_with_our_keys_and_those_of_falco() {
 }
 
 #[tokio::test]
-async fn filters_work_together() {
+async fn combines_filters() {
     let server = TestServer::with_alerts(12);
     let count = async |query: &str| {
         let (status, page) = server.get(&format!("/api/v1/alerts?{query}")).await;
@@ -367,7 +363,7 @@ async fn filters_work_together() {
 }
 
 #[tokio::test]
-async fn conditions_select_alerts_and_columns_what_is_shown() {
+async fn filters_by_condition_and_selects_columns() {
     let server = TestServer::with_alerts(12);
     let query = "condition=proc.pid%20%3E%2010%20and%20shadow&columns=rule,%20proc.pid&limit=1";
     let (status, page) = server.get(&format!("/api/v1/alerts?{query}")).await;
@@ -394,7 +390,7 @@ async fn conditions_select_alerts_and_columns_what_is_shown() {
 async fn histogram_and_facets_count_the_same_alerts() {
     let server = TestServer::with_alerts(12);
 
-    // Alerts 1 to 12 arrived just after 10:33:20, with their number as PID. `proc.pid > 10` leaves
+    // Alerts 1 to 12 arrived just after 10:33:20. Alert `n` has PID `n`, so `proc.pid > 10` matches
     // two.
     let range =
         "since=2026-11-23T10:33:18Z&until=2026-11-23T10:33:22Z&condition=proc.pid%20%3E%2010";
@@ -403,15 +399,15 @@ async fn histogram_and_facets_count_the_same_alerts() {
         .await;
     assert_eq!(status, StatusCode::OK, "{histogram}");
 
-    // `steps` is a maximum: the four seconds become four steps, and 10:33:20 begins the third.
+    // `steps` is an upper bound. Four seconds yield four buckets, and the third starts at 10:33:20.
     let expected = json!({
         "from": "2026-11-23T10:33:18.000Z", "step_ms": 1000, "alerts": {"Warning": [0, 0, 2, 0]},
         "baseline": null, "complete": true, "reason": null,
     });
     assert_eq!(histogram, expected);
 
-    // Both alerts were sent to the receiver `audit`. They have the PIDs 11 and 12, of which `top=1`
-    // lists only the first.
+    // Both alerts were sent to `audit`. Their PIDs are 11 and 12, but `top=1` returns only the
+    // first.
     let (status, facets) = server
         .get(&format!(
             "/api/v1/facets?field=notified&field=proc.pid&top=1&{range}"
@@ -429,7 +425,7 @@ async fn histogram_and_facets_count_the_same_alerts() {
     });
     assert_eq!(facets, expected);
 
-    // A missing or misspelt field, `top=0` and a misspelt parameter are rejected.
+    // A missing or misspelled field, `top=0` and a misspelled parameter are all rejected.
     for query in [
         "",
         "field=proc.nmae",
@@ -446,15 +442,15 @@ async fn histogram_and_facets_count_the_same_alerts() {
 }
 
 #[tokio::test]
-async fn fields_and_errors_help_to_write_conditions() {
+async fn lists_fields_and_checks_conditions() {
     let server = TestServer::with_alerts(0);
 
-    // The list of fields has the name and the type of each field.
+    // Each field is listed with its name and type.
     let url = format!("{}/api/v1/fields", server.url);
     let response = server.admin().get(&url).send().await.unwrap();
     let tag = response.headers()["etag"].clone();
     let fields: Value = response.json().await.unwrap();
-    let known = |name: &str, kind: &str| {
+    let has_field = |name: &str, kind: &str| {
         fields["fields"]
             .as_array()
             .unwrap()
@@ -462,29 +458,30 @@ async fn fields_and_errors_help_to_write_conditions() {
             .any(|field| field["name"] == name && field["type"] == kind)
     };
     assert!(
-        known("priority", "priority") && known("proc.name", "text") && known("fd.sport", "number")
+        has_field("priority", "priority")
+            && has_field("proc.name", "text")
+            && has_field("fd.sport", "number")
     );
 
     // Internal fields are not listed.
-    assert!(!known("alert.text", "text"));
+    assert!(!has_field("alert.text", "text"));
 
-    // A client that already has the list of fields does not get it again.
-    let again = server
+    // The field list is cacheable.
+    let revalidation = server
         .admin()
         .get(&url)
         .header("if-none-match", tag)
         .send()
         .await
         .unwrap();
-    assert_eq!(again.status(), StatusCode::NOT_MODIFIED);
+    assert_eq!(revalidation.status(), StatusCode::NOT_MODIFIED);
 
-    // Checking a condition returns its errors. A bare word such as `shell` is a search for text,
-    // and an empty condition is valid too.
+    // A bare word such as `shell` is a text search, and an empty condition is valid too.
     let check = async |condition: &str| {
         let request = server
             .admin()
             .post(format!("{}/api/v1/conditions/check", server.url));
-        answer(request.json(&json!({"condition": condition})))
+        fetch_json(request.json(&json!({"condition": condition})))
             .await
             .1["errors"]
             .clone()
@@ -492,8 +489,8 @@ async fn fields_and_errors_help_to_write_conditions() {
     assert_eq!(check("priority <= warning and shell").await, json!([]));
     assert_eq!(check(" ").await, json!([]));
 
-    // Positions count UTF-16 code units, as browsers do, so the emoji counts twice. The
-    // range from 17 to 26 is `proc.nmae`.
+    // Offsets are in UTF-16 code units, as in browsers, so the emoji counts as two. The range 17 to
+    // 26 is `proc.nmae`.
     assert_eq!(
         check("rule = 'é😀' and proc.nmae = x").await,
         json!([{
@@ -517,7 +514,7 @@ async fn export_contains_all_matching_alerts() {
             .unwrap()
     };
 
-    // The PID of an alert is its number, so `proc.pid > 100` selects 1,100 alerts, down to 101.
+    // Alert `n` has PID `n`, so `proc.pid > 100` matches 1,100 alerts, ending with 101.
     let response = get("condition=proc.pid%20%3E%20100").await;
     assert_eq!(response.headers()["content-encoding"], "gzip");
     let mut text = String::new();
@@ -533,8 +530,8 @@ async fn export_contains_all_matching_alerts() {
         (1_100, &json!(101))
     );
 
-    // CSV has the requested columns, of which the unknown column `x` is empty. Alert `n` is from
-    // the pod `web-n`, so only alert 1199 has the text `web-1199`. Its tags are `T1555` and `host`.
+    // The CSV has the requested columns, and the unknown column `x` is empty. Only alert 1199 comes
+    // from pod `web-1199`.
     let url = format!(
         "{}/api/v1/alerts/export?format=csv&columns=proc.pid,tags,outcome,x&text=web-1199",
         server.url
@@ -548,7 +545,7 @@ async fn export_contains_all_matching_alerts() {
 }
 
 #[tokio::test]
-async fn exports_streams_and_single_alerts_say_what_the_node_lacks() {
+async fn exports_streams_and_lookups_report_history_gaps() {
     use tiercel_state::AlertSink as _;
     let server = TestServer::with_alerts(2);
     let get = async |path: &str| {
@@ -560,7 +557,7 @@ async fn exports_streams_and_single_alerts_say_what_the_node_lacks() {
             .unwrap()
     };
 
-    // The history has alerts 1 and 2, and lacks none so far.
+    // The history contains alerts 1 and 2 and has no gaps yet.
     assert!(
         !get("alerts/export")
             .await
@@ -568,23 +565,24 @@ async fn exports_streams_and_single_alerts_say_what_the_node_lacks() {
             .contains_key("tiercel-missing")
     );
 
-    // Alerts are numbered consecutively. The history gets alert 6 while a stream is open, and so
-    // notices that alerts 3 to 5 are missing.
+    // Alerts are numbered consecutively, so recording alert 6 while a stream is open reveals that
+    // alerts 3 to 5 are missing.
     let mut stream = get("stream").await;
     let log_index = 2;
     let only_alert_6 = testing::records(6).split_off(5);
     server.history.record(log_index, only_alert_6);
     assert!(server.history.flush());
 
-    let lacks = "the history of this node lacks 3 alerts received between ";
+    let gap_message = "this member's history is missing 3 alerts received between ";
 
-    // The export has the other three alerts, and reports the gap in a header and in its file name.
+    // The export contains the other three alerts and reports the gap in a header and in its
+    // filename.
     let export = get("alerts/export").await;
     assert!(
         export.headers()["tiercel-missing"]
             .to_str()
             .unwrap()
-            .starts_with(lacks)
+            .starts_with(gap_message)
     );
     assert_eq!(
         export.headers()["content-disposition"],
@@ -592,17 +590,17 @@ async fn exports_streams_and_single_alerts_say_what_the_node_lacks() {
     );
     assert_eq!(export.text().await.unwrap().lines().count(), 3);
 
-    // The request for a missing alert reports the gap too.
+    // Looking up a missing alert also reports the gap.
     assert!(
         get(&format!("alerts/{}", testing::alert_id(4)))
             .await
             .text()
             .await
             .unwrap()
-            .contains(lacks)
+            .contains(gap_message)
     );
 
-    // The stream tells its client to reload.
+    // The stream sends a reload event.
     let mut events = String::new();
     while !events.contains("event: alert") {
         events += &String::from_utf8_lossy(&stream.chunk().await.unwrap().unwrap());
@@ -611,7 +609,7 @@ async fn exports_streams_and_single_alerts_say_what_the_node_lacks() {
 }
 
 #[tokio::test]
-async fn one_alert_is_shown_by_its_id() {
+async fn gets_alert_by_id() {
     let server = TestServer::with_alerts(2);
     let id = testing::alert_id(2);
     let (status, alert) = server.get(&format!("/api/v1/alerts/{id}")).await;
@@ -636,12 +634,10 @@ async fn one_alert_is_shown_by_its_id() {
 }
 
 #[tokio::test]
-async fn status_and_counters_show_the_cluster_and_its_sums() {
+async fn reports_status_and_counters() {
     let server = TestServer::with_alerts(2);
 
-    // Apart from the two alerts in the history, the values are the fixed ones of the fake cluster.
-    // This node is its leader, the second member has replicated the log up to index 40, and the
-    // third member is a learner.
+    // Everything except the history's alert count comes from the fake cluster's canned status.
     let (_, status) = server.get("/api/v1/status").await;
     assert_eq!(
         status["member"],
@@ -676,7 +672,7 @@ async fn status_and_counters_show_the_cluster_and_its_sums() {
     assert_eq!(counters["dropped"], json!({"spool full": 5}));
     assert_eq!(status["counters"], counters);
 
-    // The fake cluster also reports one pending notification and an error for the receiver `audit`.
+    // The fake cluster also reports one pending notification and an error for the `audit` receiver.
     let (_, receivers) = server.get("/api/v1/receivers").await;
     let audit = &receivers["receivers"][0];
     assert_eq!(
@@ -700,9 +696,8 @@ async fn requests_require_certificate_or_token() {
     let server = TestServer::with_alerts_and_viewer_token(1, TOKEN);
     let url = format!("{}/api/v1/status", server.url);
 
-    // The stranger has no client certificate. `TOKEN` is a token in the configuration.
-    let stranger = server.anonymous();
-    let (status, error) = answer(stranger.get(&url)).await;
+    let anonymous = server.anonymous();
+    let (status, error) = fetch_json(anonymous.get(&url)).await;
     assert_eq!(
         (status, &error["error"]["code"]),
         (StatusCode::UNAUTHORIZED, &json!("unauthorized"))
@@ -714,32 +709,34 @@ async fn requests_require_certificate_or_token() {
             .contains("api.tokens")
     );
 
-    for wrong in ["wrong", &TOKEN[1..], ""] {
+    for bad_token in ["wrong", &TOKEN[1..], ""] {
         assert_eq!(
-            answer(stranger.get(&url).bearer_auth(wrong)).await.0,
+            fetch_json(anonymous.get(&url).bearer_auth(bad_token))
+                .await
+                .0,
             StatusCode::UNAUTHORIZED,
-            "{wrong}"
+            "{bad_token}"
         );
     }
 
-    // The token also works as the password of basic authentication.
+    // The token also works as a basic auth password.
     for (password, expected) in [("wrong", StatusCode::UNAUTHORIZED), (TOKEN, StatusCode::OK)] {
         assert_eq!(
-            answer(stranger.get(&url).basic_auth("ada", Some(password)))
+            fetch_json(anonymous.get(&url).basic_auth("ada", Some(password)))
                 .await
                 .0,
             expected
         );
     }
     assert_eq!(
-        answer(stranger.get(&url).bearer_auth(TOKEN)).await.0,
+        fetch_json(anonymous.get(&url).bearer_auth(TOKEN)).await.0,
         StatusCode::OK
     );
-    assert_eq!(answer(server.admin().get(&url)).await.0, StatusCode::OK);
+    assert_eq!(fetch_json(server.admin().get(&url)).await.0, StatusCode::OK);
 
     // The health probe needs no credentials.
     assert_eq!(
-        answer(stranger.get(format!("{}/healthz", server.url)))
+        fetch_json(anonymous.get(format!("{}/healthz", server.url)))
             .await
             .0,
         StatusCode::OK
@@ -747,9 +744,9 @@ async fn requests_require_certificate_or_token() {
 }
 
 #[tokio::test]
-async fn without_tokens_every_token_is_unknown() {
+async fn rejects_token_when_none_are_configured() {
     let server = TestServer::with_alerts(0);
-    let (status, error) = answer(
+    let (status, error) = fetch_json(
         server
             .anonymous()
             .get(format!("{}/api/v1/status", server.url))
@@ -786,14 +783,12 @@ impl Log {
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
         panic!(
-            "{text:?} is not in {}",
+            "{text:?} not found in {}",
             String::from_utf8_lossy(&self.0.lock().unwrap())
         );
     }
 }
 
-/// Three clients fail to connect, each for another reason. After each attempt, the test waits until
-/// the log of the server has a line with that reason.
 #[tokio::test]
 async fn rejected_client_is_logged_with_address_and_reason() {
     let log = Log::default();
@@ -804,8 +799,8 @@ async fn rejected_client_is_logged_with_address_and_reason() {
         .init();
     let server = TestServer::with_alerts(0);
 
-    // The certificate of an agent has the wrong role for the API.
-    let agent = server.client_of(&ClientTls::new(
+    // An agent certificate has the wrong role for the API.
+    let agent = server.client_with_tls(&ClientTls::new(
         &Credentials::load(server.files("agent-web-1"), Role::Agent).unwrap(),
     ));
     agent
@@ -816,7 +811,7 @@ async fn rejected_client_is_logged_with_address_and_reason() {
     log.wait_for("rejected connection peer=127.0.0.1:").await;
     log.wait_for("kind=\"wrong_role\"").await;
 
-    // A client speaks HTTP without TLS.
+    // The client uses plain HTTP.
     server
         .admin()
         .post(server.url.replace("https", "http"))
@@ -825,11 +820,11 @@ async fn rejected_client_is_logged_with_address_and_reason() {
         .unwrap_err();
     log.wait_for("kind=\"plaintext\"").await;
 
-    // A client of another cluster does not trust this server's CA.
-    let elsewhere = TestServer::with_alerts(0);
+    // A client from another cluster doesn't trust this server's CA.
+    let other_server = TestServer::with_alerts(0);
     let url = server.url.clone();
-    let foreigner = elsewhere.admin();
-    foreigner
+    let other_client = other_server.admin();
+    other_client
         .get(format!("{url}/api/v1/status"))
         .send()
         .await
@@ -838,7 +833,7 @@ async fn rejected_client_is_logged_with_address_and_reason() {
 }
 
 #[tokio::test]
-async fn mistakes_are_answered_in_json() {
+async fn returns_errors_as_json() {
     let server = TestServer::with_alerts(0);
 
     // An invalid parameter gets an error with a code, a message and a hint.
@@ -849,36 +844,36 @@ async fn mistakes_are_answered_in_json() {
         json!({"error": {
             "code": "invalid_parameter",
             "message": "parameter limit: `0` is not a number from 1 to 1000",
-            "hint": "a number from 1 to 1000",
+            "hint": "use a number from 1 to 1000",
         }})
     );
 
-    // An unknown path and a wrong method get such an error too.
+    // Unknown paths and unsupported methods use the same error format.
     let (status, error) = server.get("/api/v1/nothing").await;
     assert_eq!(
         (status, &error["error"]["code"]),
         (StatusCode::NOT_FOUND, &json!("not_found"))
     );
     let (status, error) =
-        answer(server.admin().post(format!("{}/api/v1/alerts", server.url))).await;
+        fetch_json(server.admin().post(format!("{}/api/v1/alerts", server.url))).await;
     assert_eq!(
         (status, &error["error"]["code"]),
         (StatusCode::METHOD_NOT_ALLOWED, &json!("method_not_allowed"))
     );
 
-    // HEAD must not run the handler of GET, which would create a backup that nobody receives.
+    // HEAD must not run the GET handler, which would create a backup only to discard it.
     let url = format!("{}/api/v1/cluster/backup", server.url);
     let response = server.admin().head(url).send().await.unwrap();
     assert_eq!(response.status(), StatusCode::METHOD_NOT_ALLOWED);
 }
 
 #[tokio::test]
-async fn silences_have_the_shape_that_tools_of_alertmanager_know() {
+async fn silences_api_is_alertmanager_compatible() {
     let server = TestServer::with_alerts(3);
     let url = format!("{}/api/v2/silences", server.url);
 
-    // Two matchers have Alertmanager's form, in which `alertname` means the rule. The third is a
-    // text, because Alertmanager has no operator `<`.
+    // The first two matchers use Alertmanager's format, where `alertname` means the rule. The third
+    // is a string, because Alertmanager has no `<` operator.
     let silence = json!({
         "matchers": [
             {"name": "alertname", "value": "Read sensitive file", "isRegex": false},
@@ -888,13 +883,13 @@ async fn silences_have_the_shape_that_tools_of_alertmanager_know() {
         "startsAt": "2020-01-01T00:00:00Z", "endsAt": "2026-11-23T12:00:00.5Z", "comment": "backup",
         "createdBy": "mallory",
     });
-    let (status, made) = answer(server.admin().post(&url).json(&silence)).await;
-    assert_eq!(status, StatusCode::OK, "{made}");
-    let id = made["silenceID"].as_str().unwrap().to_owned();
+    let (status, created) = fetch_json(server.admin().post(&url).json(&silence)).await;
+    assert_eq!(status, StatusCode::OK, "{created}");
+    let id = created["silenceID"].as_str().unwrap().to_owned();
 
-    // The filter `rule="Read sensitive file"` finds the silence. `alertname` has become `rule`, and
-    // `<` is shown as a part of the value. A start in the past has become `now`, the fixed time of
-    // the fake cluster. The author is the authenticated user instead of `createdBy`.
+    // In the response, `alertname` becomes `rule`, `<` moves into the value, and the start time is
+    // clamped to the current time. The author is the authenticated user, not the submitted
+    // `createdBy`.
     let (_, list) = server
         .get("/api/v2/silences?filter=rule%3D%22Read%20sensitive%20file%22")
         .await;
@@ -916,7 +911,7 @@ async fn silences_have_the_shape_that_tools_of_alertmanager_know() {
         }])
     );
 
-    // The filter `rule=other` does not find it. The filter `alertname=~"Read.*"` and its ID do.
+    // The silence is found by `alertname=~"Read.*"` and by ID, but not by `rule=other`.
     assert_eq!(
         server.get("/api/v2/silences?filter=rule%3Dother").await.1,
         json!([])
@@ -933,36 +928,48 @@ async fn silences_have_the_shape_that_tools_of_alertmanager_know() {
         list[0]
     );
 
-    // Clients can write back a silence that they have read, with another end, and it keeps its ID.
-    // With other matchers, it expires and a new silence is created.
+    // Changing the end time keeps the silence's ID. Changing the matchers expires it and creates a
+    // new silence.
     let mut changed = list[0].clone();
     changed["endsAt"] = json!("2026-11-23T13:00:00.000Z");
-    let (status, same) = answer(server.admin().post(&url).json(&changed)).await;
+    let (status, updated) = fetch_json(server.admin().post(&url).json(&changed)).await;
     assert_eq!(
-        (status, &same["silenceID"]),
+        (status, &updated["silenceID"]),
         (StatusCode::OK, &json!(id)),
-        "{same}"
+        "{updated}"
     );
     changed["matchers"] = json!(["rule = Other"]);
-    let (_, other) = answer(server.admin().post(&url).json(&changed)).await;
-    assert_ne!(other["silenceID"], json!(id));
+    let (_, replacement) = fetch_json(server.admin().post(&url).json(&changed)).await;
+    assert_ne!(replacement["silenceID"], json!(id));
     assert_eq!(
         server.get(&format!("/api/v2/silence/{id}")).await.1["status"]["state"],
         "expired"
     );
 
     // A silence can be deleted only once.
-    let one = format!(
+    let silence_url = format!(
         "{}/api/v2/silence/{}",
         server.url,
-        other["silenceID"].as_str().unwrap()
+        replacement["silenceID"].as_str().unwrap()
     );
     assert_eq!(
-        server.admin().delete(&one).send().await.unwrap().status(),
+        server
+            .admin()
+            .delete(&silence_url)
+            .send()
+            .await
+            .unwrap()
+            .status(),
         StatusCode::OK
     );
     assert_eq!(
-        server.admin().delete(&one).send().await.unwrap().status(),
+        server
+            .admin()
+            .delete(&silence_url)
+            .send()
+            .await
+            .unwrap()
+            .status(),
         StatusCode::NOT_FOUND
     );
 }
@@ -972,7 +979,7 @@ async fn invalid_silences_are_rejected() {
     let server = TestServer::with_alerts(0);
     let post = async |path: &str, matchers: Value, ends_at: &str| {
         let silence = json!({"matchers": matchers, "endsAt": ends_at});
-        answer(
+        fetch_json(
             server
                 .admin()
                 .post(format!("{}{path}", server.url))
@@ -981,27 +988,26 @@ async fn invalid_silences_are_rejected() {
         .await
     };
 
-    // The clock of the test is between these two times. Each case has the matchers, the end of the
-    // silence, and a part of the expected error. In the last case, the matchers are not a list.
-    let (late, early) = ("2026-11-23T12:00:00Z", "2026-11-23T10:00:00Z");
+    // The fake cluster's time falls between these two.
+    let (future, past) = ("2026-11-23T12:00:00Z", "2026-11-23T10:00:00Z");
     for (matchers, ends_at, expected) in [
         (
             json!([]),
-            late,
-            "they match nearly all alerts; add a matcher such as",
+            future,
+            "would match nearly all alerts; add a matcher such as",
         ),
         (
             json!(["rule =~ .*", "hostname != web-1"]),
-            late,
-            "they match nearly all alerts",
+            future,
+            "would match nearly all alerts",
         ),
-        (json!(["rule"]), late, "expected a key, one of"),
+        (json!(["rule"]), future, "expected a key, an operator"),
         (
             json!(["rule = x"]),
-            early,
+            past,
             "the end time must be after the start time and in the future",
         ),
-        (json!("rule = x"), late, "parameter body"),
+        (json!("rule = x"), future, "parameter body"),
     ] {
         let (status, error) = post("/api/v2/silences", matchers, ends_at).await;
         assert_eq!(status, StatusCode::BAD_REQUEST);
@@ -1010,37 +1016,42 @@ async fn invalid_silences_are_rejected() {
 
     // With `force`, a silence may match all alerts.
     assert_eq!(
-        post("/api/v2/silences?force=true", json!([]), late).await.0,
+        post("/api/v2/silences?force=true", json!([]), future)
+            .await
+            .0,
         StatusCode::OK
     );
 
-    // A form of another site cannot set the content type of JSON.
-    let text = json!({"matchers": ["rule = x"], "endsAt": late}).to_string();
+    // A cross-site form can't set a JSON content type.
+    let text = json!({"matchers": ["rule = x"], "endsAt": future}).to_string();
     let form = server
         .admin()
         .post(format!("{}/api/v2/silences", server.url))
         .header("content-type", "text/plain");
-    assert_eq!(answer(form.body(text)).await.0, StatusCode::BAD_REQUEST);
+    assert_eq!(fetch_json(form.body(text)).await.0, StatusCode::BAD_REQUEST);
 
     // A client without credentials is rejected.
-    let stranger = server
+    let anonymous_request = server
         .anonymous()
         .post(format!("{}/api/v2/silences", server.url))
         .json(&json!({}));
-    assert_eq!(answer(stranger).await.0, StatusCode::UNAUTHORIZED);
+    assert_eq!(
+        fetch_json(anonymous_request).await.0,
+        StatusCode::UNAUTHORIZED
+    );
 
     // Without a leader, even a valid silence fails.
     *server.cluster.error.lock().unwrap() = Some(ProposeError::NotLeader { leader: None });
     assert_eq!(
-        post("/api/v2/silences", json!(["rule = x"]), late).await.0,
+        post("/api/v2/silences", json!(["rule = x"]), future)
+            .await
+            .0,
         StatusCode::SERVICE_UNAVAILABLE
     );
 }
 
-/// The history has three alerts, and `admit` adds the same three to the state. They arrived at
-/// 10:33:20, and have the fingerprint `feed`. `count` returns the number of findings of a search.
 #[tokio::test]
-async fn findings_are_searched_and_show_the_status_of_their_incident() {
+async fn finding_search_reflects_incident_status() {
     let server = TestServer::with_alerts(3);
     server.cluster.admit(3);
     let count = async |query: &str| {
@@ -1049,7 +1060,7 @@ async fn findings_are_searched_and_show_the_status_of_their_incident() {
         page["total"].as_u64().unwrap()
     };
 
-    // The three alerts, with PIDs 1 to 3, form one finding of an open incident.
+    // The three alerts, with PIDs 1 to 3, form a single finding in an open incident.
     let (_, page) = server.get("/api/v1/findings?status=open").await;
     let finding = &page["findings"][0];
     assert_eq!(
@@ -1062,8 +1073,7 @@ async fn findings_are_searched_and_show_the_status_of_their_incident() {
         json!(testing::alert_id(3).to_string())
     );
 
-    // A search counts the finding if one of its alerts matches. None has the rule `x`, and one has
-    // `proc.pid = 2`.
+    // A finding matches if any of its alerts does.
     assert_eq!(
         (
             count("match=rule=x").await,
@@ -1072,7 +1082,7 @@ async fn findings_are_searched_and_show_the_status_of_their_incident() {
         (0, 1)
     );
 
-    // No alert is as late as 10:40. A cursor that skips the only finding does not change the total.
+    // All the alerts arrived before 10:40. Paging past the only finding doesn't change the total.
     assert_eq!(
         (
             count("since=2026-11-23T10:40:00Z").await,
@@ -1081,14 +1091,14 @@ async fn findings_are_searched_and_show_the_status_of_their_incident() {
         (0, 1)
     );
 
-    // The finding follows the decision about its incident.
+    // Resolving the incident updates the finding's status.
     let id = testing::alert_id(1).to_string();
     let resolve =
         json!({"incidents": [{"id": id}], "action": "resolve", "classification": "benign"});
     let request = server
         .admin()
         .post(format!("{}/api/v1/incidents/decisions", server.url));
-    assert_eq!(answer(request.json(&resolve)).await.0, StatusCode::OK);
+    assert_eq!(fetch_json(request.json(&resolve)).await.0, StatusCode::OK);
     assert_eq!(
         (
             count("status=open").await,
@@ -1106,7 +1116,7 @@ async fn findings_are_searched_and_show_the_status_of_their_incident() {
         })
     );
 
-    // Searches for alerts see the assignee and the status of the alert's incident. The condition is
+    // Alert searches can use the incident's assignee and status. The condition is
     // `assignee = admin and proc.pid = 2`.
     let (_, facets) = server
         .get("/api/v1/facets?field=status&condition=assignee%20=%20admin%20and%20proc.pid%20=%202")
@@ -1124,34 +1134,31 @@ async fn findings_are_searched_and_show_the_status_of_their_incident() {
 async fn alert_shows_who_was_notified() {
     let server = TestServer::with_alerts(1);
     server.cluster.admit(1);
-    let (status, shown) = server
+    let (status, body) = server
         .get(&format!(
             "/api/v1/alerts/{}/notifications",
             testing::alert_id(1)
         ))
         .await;
-    assert_eq!(status, StatusCode::OK, "{shown}");
+    assert_eq!(status, StatusCode::OK, "{body}");
     assert_eq!(
-        shown["steps"][6],
+        body["steps"][6],
         json!({"kind": "route", "decided": true, "by": "audit", "id": null})
     );
     assert_eq!(
         (
-            &shown["notifications"][0]["receiver"],
-            &shown["notifications"][0]["state"]
+            &body["notifications"][0]["receiver"],
+            &body["notifications"][0]["state"]
         ),
         (&json!("audit"), &json!("pending"))
     );
 }
 
-/// `/routes/test` predicts what would happen to an alert now, which is 10:33:54 in the fake
-/// cluster. The server has a single route, to the receiver `audit`. Every test alert is about the
-/// file `/etc/shadow`.
 #[tokio::test]
-async fn explanation_names_route_and_silence() {
+async fn route_test_reports_route_and_silence() {
     let server = TestServer::with_alerts(1);
 
-    // The stored alert would be sent to `audit` through the top route, whose path is `[""]`.
+    // The stored alert would be sent to `audit` through the root route, whose path is `[""]`.
     let path = format!("/api/v1/routes/test?alert={}", testing::alert_id(1));
     let (status, notified) = server.get(&path).await;
     assert_eq!(
@@ -1164,7 +1171,7 @@ async fn explanation_names_route_and_silence() {
         json!([{"receiver": "audit", "path": [""], "notified_at": "2026-11-23T10:33:54.000Z", "group": null}])
     );
 
-    // The list of routes counts the one alert of the history for that route.
+    // The route list attributes the history's only alert to the root route.
     let (_, routes) = server.get("/api/v1/routes").await;
     let route = json!({"path": [""], "receiver": "audit", "group_by": null, "continue": false, "alerts": 1});
     assert_eq!(
@@ -1172,9 +1179,9 @@ async fn explanation_names_route_and_silence() {
         json!({"routes": [route], "alerts": 1, "complete": true})
     );
 
-    // After a silence is added, the explanation of a posted alert names that silence.
+    // Testing an alert that matches a silence reports the silence's ID.
     let silence = json!({"matchers": ["fd.name = /etc/shadow"], "endsAt": "2026-11-23T12:00:00Z"});
-    let (_, made) = answer(
+    let (_, created) = fetch_json(
         server
             .admin()
             .post(format!("{}/api/v2/silences", server.url))
@@ -1182,7 +1189,7 @@ async fn explanation_names_route_and_silence() {
     )
     .await;
     let alert: Value = serde_json::from_str(&testing::falco_json(7, "web-7")).unwrap();
-    let (_, silenced) = answer(
+    let (_, silenced) = fetch_json(
         server
             .admin()
             .post(format!("{}/api/v1/routes/test", server.url))
@@ -1190,21 +1197,21 @@ async fn explanation_names_route_and_silence() {
     )
     .await;
     assert_eq!(silenced["outcome"], "silenced");
-    assert_eq!(silenced["silences"], json!([made["silenceID"]]));
+    assert_eq!(silenced["silences"], json!([created["silenceID"]]));
 
-    // A body that is no alert is rejected.
-    let nothing = server
+    // A body that isn't an alert is rejected.
+    let empty_request = server
         .admin()
         .post(format!("{}/api/v1/routes/test", server.url))
         .json(&json!({}));
-    assert_eq!(answer(nothing).await.0, StatusCode::BAD_REQUEST);
+    assert_eq!(fetch_json(empty_request).await.0, StatusCode::BAD_REQUEST);
 }
 
 #[tokio::test]
 async fn receivers_are_tested_and_retried() {
     let server = TestServer::with_alerts(0);
     let post = async |path: &str| {
-        answer(
+        fetch_json(
             server
                 .admin()
                 .post(format!("{}/api/v1/receivers/{path}", server.url))
@@ -1213,17 +1220,21 @@ async fn receivers_are_tested_and_retried() {
         .await
     };
 
-    // The receiver `audit` writes the test notification to its file.
+    // The `audit` receiver writes the test notification to its file.
     let (status, test) = post("audit/test").await;
     assert_eq!(
         (status, &test["delivered"], &test["member"]),
         (StatusCode::OK, &json!(true), &json!("aggregator-1"))
     );
-    let path = server.folder.path().join("alerts.jsonl");
+    let path = server.dir.path().join("alerts.jsonl");
     let sent = std::fs::read_to_string(&path).unwrap();
-    assert!(sent.contains("admin tests the receiver audit"), "{sent}");
+    assert!(
+        sent.contains("admin sent this test notification to audit"),
+        "{sent}"
+    );
 
-    // A directory in place of the file makes the next test fail. An unknown receiver is not found.
+    // Replacing the file with a directory makes the next test fail. An unknown receiver returns
+    // 404.
     std::fs::remove_file(&path).unwrap();
     std::fs::create_dir(&path).unwrap();
     let (_, test) = post("audit/test").await;
@@ -1239,7 +1250,7 @@ async fn receivers_are_tested_and_retried() {
     server.cluster.admit(1);
     assert_eq!(retry().await.1, json!({"resent": 0, "retried": 1}));
 
-    // The audit log has the retry and both tests, newest first, under the name of their author.
+    // The audit log lists the retry and both tests, newest first, and can be filtered by author.
     let (_, audit) = server.get("/api/v1/audit?author=admin&since=1h").await;
     let actions = audit["entries"]
         .as_array()
@@ -1256,18 +1267,15 @@ async fn receivers_are_tested_and_retried() {
     );
 }
 
-/// The routes below `/events` imitate the API of falcosidekick-ui, which calls alerts events. The
-/// history has three alerts with the PIDs 1 to 3. Each is a warning with the tags `T1555` and
-/// `host`, and says that `/etc/shadow` was opened.
 #[tokio::test]
-async fn clients_of_falcosidekick_ui_find_their_events() {
+async fn events_api_is_falcosidekick_ui_compatible() {
     let server = TestServer::with_alerts(3);
     let events = format!("{}/api/v1/events", server.url);
 
-    // Clients use basic authentication, with the password of a user.
+    // Clients use basic auth with a user's password.
     let user = json!({"name": "ada", "role": "analyst", "password": "correct horse battery"});
     assert_eq!(
-        answer(
+        fetch_json(
             server
                 .admin()
                 .post(format!("{}/api/v1/users", server.url))
@@ -1282,12 +1290,12 @@ async fn clients_of_falcosidekick_ui_find_their_events() {
         .get(format!("{events}/count"))
         .basic_auth("ada", Some("correct horse battery"));
     let expected = json!({"statistics": {"all": 3}});
-    assert_eq!(answer(with_password).await.1, expected);
+    assert_eq!(fetch_json(with_password).await.1, expected);
 
     // A token also works as the password.
     let [_, (_, token)] = server.add_user(ClientRole::Analyst);
     let get = async |path: &str| {
-        answer(
+        fetch_json(
             client
                 .get(format!("{events}/{path}"))
                 .basic_auth("ci", Some(&token)),
@@ -1295,7 +1303,7 @@ async fn clients_of_falcosidekick_ui_find_their_events() {
         .await
     };
 
-    // The three alerts can be filtered, and counted by tag but not by an output field.
+    // Alerts can be filtered and grouped by tag, but not grouped by an output field.
     assert_eq!(
         get("count?priority=Warning,Critical&tags=host&filter=shadow%20open&since=99W")
             .await
@@ -1311,27 +1319,29 @@ async fn clients_of_falcosidekick_ui_find_their_events() {
     assert_eq!(get("count/tags").await.1, expected);
     assert_eq!(get("count/proc.name").await.0, StatusCode::BAD_REQUEST);
 
-    // With pages of two, the second page has only the oldest alert, whose ID has the form of a
-    // UUID. Page 200 of the default size 100 is rejected, because pages must end within 10,000
-    // events.
+    // The second page contains only the oldest alert, which has a UUID. Page 200 at the default
+    // size of 100 exceeds the 10,000-event limit.
     let (_, page) = get("search?page=2&limit=2").await;
     assert_eq!(page["statistics"], json!({"returned": 1, "all": 3}));
     assert_eq!(page["results"][0]["output_fields"]["proc.pid"], 1);
     assert_eq!(page["results"][0]["uuid"].as_str().unwrap().len(), 36);
     assert_eq!(get("search?page=200").await.0, StatusCode::BAD_REQUEST);
 
-    // A posted event reaches the fake cluster, which keeps accepted alerts in `taken`.
+    // A posted event is stored in the cluster.
     let event: Value = serde_json::from_str(&testing::falco_json(7, "web-7")).unwrap();
     let add = client
         .post(format!("{events}/add"))
         .basic_auth("ci", Some(&token));
-    let added = answer(add.json(&json!({"event": event, "outputs": ["slack"]}))).await;
+    let added = fetch_json(add.json(&json!({"event": event, "outputs": ["slack"]}))).await;
     assert_eq!(added, (StatusCode::OK, json!("{}")));
-    assert_eq!(&*server.cluster.taken.lock().unwrap()[0].hostname, "web-7");
+    assert_eq!(
+        &*server.cluster.stored_alerts.lock().unwrap()[0].hostname,
+        "web-7"
+    );
 }
 
-/// Returns a command with a heartbeat for each pair of agent name and digest of its rules. Each
-/// agent reports 7 dropped events.
+/// Returns a command with one heartbeat per `(agent name, rules digest)` pair. Each agent reports 7
+/// dropped events.
 fn heartbeats(agents: &[(&str, &str)]) -> Command {
     let update = |(agent, rules): &(&str, &str)| {
         let report = AgentReport {
@@ -1349,8 +1359,7 @@ fn heartbeats(agents: &[(&str, &str)]) -> Command {
         }
     };
 
-    // The command requires a policy for alerts. These updates raise none, so its values are
-    // arbitrary.
+    // These updates don't raise any alerts, so the policy values are arbitrary.
     let policy = Policy {
         dedup_window_ms: 1,
         rule_rate_per_minute: 1,
@@ -1366,7 +1375,7 @@ fn heartbeats(agents: &[(&str, &str)]) -> Command {
 }
 
 #[tokio::test]
-async fn agents_that_are_still_starting_are_not_compared() {
+async fn starting_agents_are_excluded_from_differences() {
     let server = TestServer::with_alerts(0);
     let command = heartbeats(&[("a", ""), ("b", ""), ("c", "one")]);
     server.cluster.state.lock().unwrap().apply(command);
@@ -1379,11 +1388,11 @@ async fn agents_that_are_still_starting_are_not_compared() {
 }
 
 #[tokio::test]
-async fn agents_that_want_attention_come_first() {
+async fn lists_agents_needing_attention_first() {
     let server = TestServer::with_alerts(0);
 
-    // Four agents send a heartbeat, each with its name and the digest of its rules. Agent `c` has
-    // other rules than the majority. Then `d` misses its heartbeats, and so goes offline.
+    // Agent `c` runs different rules from the majority, and `d` misses its heartbeats and goes
+    // offline.
     let mut command = heartbeats(&[("a", "one"), ("b", "one"), ("c", "two"), ("d", "one")]);
     if let Command::UpdateAgents(AgentUpdates { updates, .. }) = &mut command {
         let change = AgentChange::Missed {
@@ -1398,7 +1407,7 @@ async fn agents_that_want_attention_come_first() {
     }
     server.cluster.state.lock().unwrap().apply(command);
 
-    // The offline agent comes first, then the one that differs, then the others by name.
+    // The offline agent sorts first, then the agent with different rules, then the rest by name.
     let (status, list) = server.get("/api/v1/agents?limit=3").await;
     assert_eq!(status, StatusCode::OK, "{list}");
     let names: Vec<_> = list["agents"]
@@ -1420,7 +1429,7 @@ async fn agents_that_want_attention_come_first() {
         (&json!(["rules"]), &json!([]))
     );
 
-    // Each agent has dropped 7 events. The sum includes the agent that is not on this page.
+    // The total includes the agent that isn't on this page.
     assert_eq!(list["dropped"], 4 * 7);
 
     // The second page has only the remaining agent.
@@ -1452,16 +1461,19 @@ async fn agents_that_want_attention_come_first() {
         StatusCode::BAD_REQUEST
     );
 
-    // A single agent can be shown and removed. `heartbeats` reports 7 dropped events for each.
+    // Get and remove a single agent.
     let (_, agent) = server.get("/api/v1/agents/d").await;
     assert_eq!(
         (&agent["last_heartbeat_at"], &agent["dropped"]),
         (&json!("2026-11-23T10:33:54.000Z"), &json!(7))
     );
-    let one = format!("{}/api/v1/agents/d", server.url);
-    assert_eq!(answer(server.admin().delete(&one)).await.0, StatusCode::OK);
+    let agent_url = format!("{}/api/v1/agents/d", server.url);
     assert_eq!(
-        answer(server.admin().delete(&one)).await.0,
+        fetch_json(server.admin().delete(&agent_url)).await.0,
+        StatusCode::OK
+    );
+    assert_eq!(
+        fetch_json(server.admin().delete(&agent_url)).await.0,
         StatusCode::NOT_FOUND
     );
     assert_eq!(
@@ -1470,8 +1482,8 @@ async fn agents_that_want_attention_come_first() {
     );
 }
 
-/// Returns a rule set as an agent describes it. Each rule is given as name, line in its file, and
-/// condition. All rules use the macro `outer`, which uses `inner`; `other` is unused.
+/// Builds an agent's rule set description from `(name, line, condition)` tuples. Every rule uses
+/// the `outer` macro, which uses `inner`. The `other` macro is unused.
 fn rule_set(sha256: &str, rules: &[(&str, usize, &str)]) -> RuleSet {
     let describe = |(name, line, condition): &(&str, usize, &str)| {
         json!({
@@ -1491,7 +1503,7 @@ fn rule_set(sha256: &str, rules: &[(&str, usize, &str)]) -> RuleSet {
         define("other", &[]),
     ];
 
-    // An agent sends the description as JSON, compressed with gzip.
+    // Agents send the description as gzipped JSON.
     let document = json!({"rules": rules.iter().map(describe).collect::<Vec<_>>(), "macros": macros, "lists": []});
     let mut gzip = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::fast());
     serde_json::to_writer(&mut gzip, &document).unwrap();
@@ -1507,9 +1519,8 @@ async fn rules_show_how_agents_differ() {
     let name = "Read sensitive file";
     let author = Author::new(AuthorKind::Agent, "web-1");
 
-    // The cluster stores two rule sets, with the digests `one` and `two`. Each rule is given as
-    // name, line and condition. The sets differ in the condition of one rule, and only in the line
-    // of the other rule.
+    // Between the two rule sets, one rule differs in its condition and the other only in its line
+    // number.
     for rules in [
         rule_set("one", &[(name, 7, "a and outer"), ("STDIN/STDOUT", 9, "b")]),
         rule_set(
@@ -1525,8 +1536,7 @@ async fn rules_show_how_agents_differ() {
             .unwrap();
     }
 
-    // Each agent reports the digest of its rule set. That of agent `d` is not stored, so the list
-    // covers three agents and is incomplete.
+    // Agent `d`'s rule set isn't stored, so the list covers three agents and is marked incomplete.
     let agents = [("a", "one"), ("b", "one"), ("c", "two"), ("d", "unknown")];
     server
         .cluster
@@ -1542,28 +1552,32 @@ async fn rules_show_how_agents_differ() {
         (&json!(3), &json!(false))
     );
 
-    // All three agents have both rules. The first rule has two definitions and the three alerts of
-    // the history. The second has one definition, because the line does not count.
+    // All three agents have both rules. The first rule has two definitions and three alerts. The
+    // second has one definition, because line numbers are ignored.
     let rules = list["rules"].as_array().unwrap();
-    let shown =
+    let summarize =
         |rule: &Value| ["name", "agents", "definitions", "alerts"].map(|key| rule[key].clone());
     let expected = [json!([name, 3, 2, 3]), json!(["STDIN/STDOUT", 3, 1, 0])];
     assert_eq!(
         rules
             .iter()
-            .map(|rule| json!(shown(rule)))
+            .map(|rule| json!(summarize(rule)))
             .collect::<Vec<_>>(),
         expected
     );
 
-    // The definition that most agents use comes first, with the macros that it needs: `rule_set`
-    // defines `outer`, which uses `inner`, and an unused third macro.
+    // The most common definition is listed first, along with the macros that it uses directly or
+    // indirectly.
     let (_, details) = server.get("/api/v1/rules/Read%20sensitive%20file").await;
-    let [most, other] = &details["definitions"].as_array().unwrap()[..] else {
+    let [most_common, other] = &details["definitions"].as_array().unwrap()[..] else {
         panic!("{details}")
     };
     assert_eq!(
-        (&most["line"], &most["condition"], &most["agents"]),
+        (
+            &most_common["line"],
+            &most_common["condition"],
+            &most_common["agents"]
+        ),
         (&json!(7), &json!("a and outer"), &json!(["a", "b"]))
     );
     assert_eq!(
@@ -1571,9 +1585,9 @@ async fn rules_show_how_agents_differ() {
         (&json!("changed and outer"), &json!(["two"]))
     );
     let macros = json!([{"name": "inner", "condition": "is inner"}, {"name": "outer", "condition": "is outer"}]);
-    assert_eq!(most["macros"], macros);
+    assert_eq!(most_common["macros"], macros);
 
-    // The name of a rule can contain a slash.
+    // Rule names can contain slashes.
     assert_eq!(
         server.get("/api/v1/rules/STDIN%2FSTDOUT").await.0,
         StatusCode::OK
@@ -1584,11 +1598,8 @@ async fn rules_show_how_agents_differ() {
     );
 }
 
-/// The history and the state have the same 12 alerts, with the PIDs 1 to 12. They are warnings of
-/// the rule "Read sensitive file" in the workload `shop/web`, were sent to the receiver `audit`,
-/// and form one open incident.
 #[tokio::test]
-async fn preview_counts_what_matchers_would_have_held_back() {
+async fn preview_counts_alerts_that_would_be_silenced() {
     let server = TestServer::with_alerts(12);
     server.cluster.admit(12);
 
@@ -1597,8 +1608,8 @@ async fn preview_counts_what_matchers_would_have_held_back() {
         server.get("/api/v1/silences/preview?since=24h&match=rule%20%3D~%20Read.*&match=proc.pid%20%3E%2010").await;
     assert_eq!(status, StatusCode::OK, "{preview}");
 
-    // These two parts are checked separately. Taking them leaves `null` in the preview. The
-    // histogram divides the 24 hours into steps of 15 minutes.
+    // Check these two fields separately, leaving `null` in their place. The histogram covers 24
+    // hours in 15-minute steps.
     let (histogram, incidents) = (preview["histogram"].take(), preview["top_incidents"].take());
     let counts = histogram["alerts"]["Warning"]
         .as_array()
@@ -1623,7 +1634,7 @@ async fn preview_counts_what_matchers_would_have_held_back() {
         })
     );
 
-    // The matcher `hostname != x` selects all alerts, so it is not selective.
+    // `hostname != x` matches every alert, so it isn't selective.
     let (_, all) = server
         .get("/api/v1/silences/preview?match=hostname%20!%3D%20x")
         .await;
@@ -1634,28 +1645,28 @@ async fn preview_counts_what_matchers_would_have_held_back() {
 }
 
 #[tokio::test]
-async fn unknown_labels_in_matchers_are_warnings() {
+async fn warns_about_unknown_matcher_labels() {
     let server = TestServer::with_alerts(1);
     let expected = json!(["unknown label `hostnme`; did you mean `hostname`?"]);
     for path in ["/api/v1/alerts", "/api/v1/silences/preview"] {
-        let (status, answer) = server
+        let (status, body) = server
             .get(&format!("{path}?match=hostnme%3Dweb-1&match=ct.user%3Dada"))
             .await;
-        assert_eq!((status, &answer["warnings"]), (StatusCode::OK, &expected));
+        assert_eq!((status, &body["warnings"]), (StatusCode::OK, &expected));
     }
     let silence = json!({"matchers": ["hostnme = web-1"], "endsAt": "2026-11-23T12:00:00Z"});
-    let (_, made) = answer(
+    let (_, created) = fetch_json(
         server
             .admin()
             .post(format!("{}/api/v2/silences", server.url))
             .json(&silence),
     )
     .await;
-    assert_eq!(made["warnings"], expected);
+    assert_eq!(created["warnings"], expected);
 }
 
 #[tokio::test]
-async fn a_node_without_a_leader_is_alive_and_not_ready() {
+async fn leaderless_member_is_live_but_not_ready() {
     let server = TestServer::with_alerts(0);
     server.cluster.fail("commits", "no leader");
     assert_eq!(
@@ -1668,7 +1679,7 @@ async fn a_node_without_a_leader_is_alive_and_not_ready() {
         (StatusCode::SERVICE_UNAVAILABLE, &json!("not ready"))
     );
 
-    // Only the exclusion of the failed component makes the node ready.
+    // The member is ready only if the failed component is excluded.
     let without_disk = server.get("/readyz?exclude=disk").await.0;
     assert_eq!(without_disk, StatusCode::SERVICE_UNAVAILABLE);
     let without_commits = server.get("/readyz?exclude=commits").await.0;
@@ -1676,7 +1687,7 @@ async fn a_node_without_a_leader_is_alive_and_not_ready() {
 }
 
 #[tokio::test]
-async fn the_page_is_there_for_everybody_and_lets_nothing_else_in() {
+async fn web_ui_is_public_with_strict_csp() {
     let server = TestServer::with_alerts(0);
     let get = |url: String| {
         server
@@ -1686,7 +1697,7 @@ async fn the_page_is_there_for_everybody_and_lets_nothing_else_in() {
             .send()
     };
 
-    // Each page of the web UI is served without a login, with a strict content security policy.
+    // Every web UI page is served without a login and with a strict content security policy.
     for path in ["/", "/agents", "/alerts/spool-7-1-42"] {
         let url = reqwest::Url::parse(&format!("{}{path}", server.url)).unwrap();
         let page = get(url.to_string()).await.unwrap();
@@ -1696,19 +1707,18 @@ async fn the_page_is_there_for_everybody_and_lets_nothing_else_in() {
         let policy = page.headers()["content-security-policy"].to_str().unwrap();
         assert!(policy.contains("default-src 'none'") && !policy.contains("unsafe"));
 
-        // The scripts and styles that the page names are served compressed, and may be cached for
-        // good. Their addresses are found among the quoted texts of the HTML.
+        // The page's scripts and stylesheets are compressed and can be cached indefinitely.
         let text = page.text().await.unwrap();
-        let addresses: Vec<_> = text
+        let asset_urls: Vec<_> = text
             .split('"')
             .filter(|quoted| quoted.contains("assets/"))
             .collect();
-        assert!(addresses.len() >= 3, "{text}");
-        for address in addresses {
-            // A proxy can serve the pages below a path, so all addresses are relative.
-            assert!(address.starts_with("./"), "{address}");
-            let asset = get(url.join(address).unwrap().to_string()).await.unwrap();
-            assert_eq!(asset.status(), StatusCode::OK, "{address} on {path}");
+        assert!(asset_urls.len() >= 3, "{text}");
+        for asset_url in asset_urls {
+            // URLs must be relative so that a proxy can serve the UI under a path prefix.
+            assert!(asset_url.starts_with("./"), "{asset_url}");
+            let asset = get(url.join(asset_url).unwrap().to_string()).await.unwrap();
+            assert_eq!(asset.status(), StatusCode::OK, "{asset_url} on {path}");
             assert!(
                 asset.headers()["cache-control"]
                     .to_str()
@@ -1719,7 +1729,7 @@ async fn the_page_is_there_for_everybody_and_lets_nothing_else_in() {
         }
     }
 
-    // Unknown assets and API routes do not get the page instead.
+    // Unknown assets and API routes don't fall back to `index.html`.
     for path in ["/assets/none.js", "/api/none"] {
         assert_eq!(
             get(format!("{}{path}", server.url)).await.unwrap().status(),
@@ -1729,12 +1739,12 @@ async fn the_page_is_there_for_everybody_and_lets_nothing_else_in() {
 }
 
 #[tokio::test]
-async fn changes_of_the_cluster_have_an_author() {
+async fn cluster_operations_record_author() {
     let server = TestServer::with_alerts_and_viewer_token(0, TOKEN);
     let url = format!("{}/api/v1/cluster", server.url);
 
-    // The fake cluster answers each operation with its author and its debug form.
-    let (status, done) = answer(
+    // The fake cluster echoes each operation and its author.
+    let (status, outcome) = fetch_json(
         server
             .admin()
             .post(format!("{url}/transfer-leadership"))
@@ -1742,9 +1752,10 @@ async fn changes_of_the_cluster_have_an_author() {
     )
     .await;
     assert_eq!(status, StatusCode::OK);
-    assert_eq!(done["message"], "admin: Transfer { to: Some(2) }");
-    let (_, done) = answer(server.admin().delete(format!("{url}/members/3?force=true"))).await;
-    assert_eq!(done["message"], "admin: Remove { node: 3, force: true }");
+    assert_eq!(outcome["message"], "admin: Transfer { to: Some(2) }");
+    let (_, outcome) =
+        fetch_json(server.admin().delete(format!("{url}/members/3?force=true"))).await;
+    assert_eq!(outcome["message"], "admin: Remove { node: 3, force: true }");
 
     // A viewer's token cannot change the cluster.
     let with_token = server
@@ -1752,15 +1763,15 @@ async fn changes_of_the_cluster_have_an_author() {
         .post(format!("{url}/transfer-leadership"))
         .bearer_auth(TOKEN)
         .json(&json!({}));
-    let (status, error) = answer(with_token).await;
+    let (status, error) = fetch_json(with_token).await;
     assert_eq!(
         (status, &error["error"]["code"]),
         (StatusCode::FORBIDDEN, &json!("forbidden"))
     );
 
-    // The address of a new member needs a port.
+    // A new member's address must include a port.
     let new_member = json!({"name": "four", "raft": "four", "ingest": "four:5050"});
-    let (status, error) = answer(
+    let (status, error) = fetch_json(
         server
             .admin()
             .post(format!("{url}/members"))
@@ -1775,7 +1786,7 @@ async fn changes_of_the_cluster_have_an_author() {
 }
 
 #[tokio::test]
-async fn what_decides_is_not_shown_stale_unless_asked_for() {
+async fn stale_reads_are_opt_in() {
     let server = TestServer::with_alerts(0);
     *server.cluster.error.lock().unwrap() = Some(ProposeError::NoQuorum {
         last_contact_ms: 9_000,
@@ -1792,18 +1803,18 @@ async fn what_decides_is_not_shown_stale_unless_asked_for() {
     assert_eq!(
         server.get("/api/v1/status").await.0,
         StatusCode::OK,
-        "asked when something is wrong"
+        "status should be available without a quorum"
     );
 }
 
 #[tokio::test]
-async fn quarantined_node_serves_only_its_status() {
+async fn quarantined_member_serves_only_status() {
     let server = TestServer::with_alerts(1);
-    server.cluster.health.lock().unwrap().quarantine = Some("it differs".to_owned());
-    server.cluster.fail("commits", "entries wait");
+    server.cluster.health.lock().unwrap().quarantine = Some("state diverged".to_owned());
+    server.cluster.fail("commits", "entries are pending");
     server
         .cluster
-        .fail("state", "this node is quarantined: it differs");
+        .fail("state", "this member is quarantined: state diverged");
     for path in [
         "/api/v1/counters?consistency=stale",
         "/api/v1/alerts",
@@ -1816,27 +1827,24 @@ async fn quarantined_node_serves_only_its_status() {
         );
     }
     assert_eq!(server.get("/api/v1/cluster/doctor").await.0, StatusCode::OK);
-    let (status, shown) = server.get("/api/v1/status").await;
+    let (status, body) = server.get("/api/v1/status").await;
     assert_eq!(
-        (status, &shown["not_ready"]),
+        (status, &body["not_ready"]),
         (
             StatusCode::OK,
             &json!(
-                "state: failed since 2026-11-23T10:33:54.000Z: this node is quarantined: it differs"
+                "state: failed since 2026-11-23T10:33:54.000Z: this member is quarantined: state diverged"
             )
         )
     );
 }
 
-/// Sends every request of the API with each role, each time with a certificate, a session
-/// and a token, and without any of them.
-///
-/// `add_user` creates a user with a role, and returns the secrets of a session and of a token,
-/// labelled "session" and "token". Most requests are invalid, so only 401 and 403 are checked.
+/// Calls every route anonymously, then with a certificate, a session and a token for each role.
+/// Most of the requests are invalid, so only 401 and 403 are checked.
 #[tokio::test]
 async fn every_route_requires_its_permission() {
     let server = TestServer::with_alerts(0);
-    let stranger = server.anonymous();
+    let anonymous = server.anonymous();
     for (method, url, permission) in server.routes() {
         let status = async |client: Client| {
             client
@@ -1856,7 +1864,7 @@ async fn every_route_requires_its_permission() {
             "{url}"
         );
 
-        // This is the lowest role with the permission. Tokens can never manage accounts or users.
+        // The lowest role that has the permission. Tokens can never manage accounts or users.
         let required_role = match permission {
             Permission::Public | Permission::Read | Permission::ManageOwnAccount => {
                 ClientRole::Viewer
@@ -1888,7 +1896,7 @@ async fn every_route_requires_its_permission() {
                 "{method} {url} as {role}"
             );
             for (credential, secret) in server.add_user(role) {
-                let request = stranger.request(method.clone(), &url).json(&json!({}));
+                let request = anonymous.request(method.clone(), &url).json(&json!({}));
                 let is_forbidden = request.bearer_auth(secret).send().await.unwrap().status()
                     == StatusCode::FORBIDDEN;
                 let must_be_forbidden =
@@ -1903,40 +1911,40 @@ async fn every_route_requires_its_permission() {
 }
 
 #[tokio::test]
-async fn host_joins_with_a_token_once() {
+async fn join_token_is_single_use() {
     let server = TestServer::with_alerts(0);
     let url = |path: &str| format!("{}/api/v1/{path}", server.url);
 
-    // A new token contains a secret and the certificate of the CA.
-    let (_, created) = answer(server.admin().post(url("agent-tokens")).json(&json!({}))).await;
+    // A new token contains a secret and the CA certificate.
+    let (_, created) = fetch_json(server.admin().post(url("agent-tokens")).json(&json!({}))).await;
     let (secret, ca) = split_token(created["token"].as_str().unwrap());
     assert_eq!(
         ca,
-        std::fs::read_to_string(server.folder.path().join("ca.pem")).ok()
+        std::fs::read_to_string(server.dir.path().join("ca.pem")).ok()
     );
 
-    // The host creates a key and a signing request for it, and sends the request with its token.
+    // The host generates a key and sends a signing request along with its token.
     let request = SigningRequest::create().unwrap();
     let join = async |name: &str, token: &str| {
         let agent = json!({"name": name, "token": token, "signing_request": request.request_pem});
-        answer(server.anonymous().post(url("agents")).json(&agent)).await
+        fetch_json(server.anonymous().post(url("agents")).json(&agent)).await
     };
 
-    // A changed secret and an invalid name are rejected, and do not use up the token.
+    // A wrong secret or invalid name is rejected without consuming the token.
     assert_eq!(
         join("web-9", &secret.replace('.', ".0")).await.0,
         StatusCode::FORBIDDEN
     );
     assert_eq!(join("../x", secret).await.0, StatusCode::BAD_REQUEST);
 
-    // The host gets a valid certificate of an agent with its name.
+    // The host gets a valid agent certificate for its name.
     let (status, joined) = join("web-9", secret).await;
     assert_eq!(status, StatusCode::OK, "{joined}");
 
-    // Key and certificate are saved in one file, and are loaded and verified as an agent would.
-    let path = server.folder.path().join("web-9");
+    // Save the key and certificate to one file, then load and verify them the way an agent would.
+    let path = server.dir.path().join("web-9");
     let files = TlsFiles {
-        ca: server.folder.path().join("ca.pem"),
+        ca: server.dir.path().join("ca.pem"),
         certificate: path.clone(),
         key: path,
     };
@@ -1959,32 +1967,32 @@ async fn host_joins_with_a_token_once() {
 }
 
 #[tokio::test]
-async fn missing_permission_is_named_with_the_role_that_has_it() {
+async fn forbidden_error_names_permission_and_role() {
     let server = TestServer::with_alerts(0);
     let request = server
         .client(ClientRole::Viewer)
         .post(format!("{}/api/v1/incidents/decisions", server.url))
         .json(&json!({}));
-    let (status, error) = answer(request).await;
+    let (status, error) = fetch_json(request).await;
     assert_eq!(status, StatusCode::FORBIDDEN);
     assert_eq!(
         error["error"]["message"],
-        "this requires role analyst (permission `acknowledge`)"
+        "this operation requires the analyst role (`acknowledge` permission)"
     );
 }
 
-/// Sends every API request as a malicious page could, from the browser of an admin.
+/// Calls every route the way a malicious page could from an admin's browser.
 #[tokio::test]
-async fn pages_of_other_origins_cannot_change_anything() {
+async fn rejects_cross_origin_writes() {
     let server = TestServer::with_alerts(1);
 
-    // The debug form of the replicated state shows whether any request has changed it.
+    // Use the replicated state's `Debug` output to detect any change.
     let state = || format!("{:#?}", server.cluster.state.lock().unwrap());
     let before = state();
     for (method, url, _) in server.routes() {
         let request = || server.admin().request(method.clone(), &url);
 
-        // If the browser says that the page has another origin, only GET is permitted.
+        // Only GET is allowed cross-origin.
         for (name, value) in [
             ("origin", "https://evil.example"),
             ("origin", "http://proxy.example.evil.example"),
@@ -2005,7 +2013,7 @@ async fn pages_of_other_origins_cannot_change_anything() {
             );
         }
 
-        // A form of another site can send only these content types, which are rejected.
+        // Every content type that a cross-site form can send is rejected.
         for content_type in [
             "application/x-www-form-urlencoded",
             "multipart/form-data; boundary=x",
@@ -2023,13 +2031,13 @@ async fn pages_of_other_origins_cannot_change_anything() {
     }
     assert_eq!(state(), before);
 
-    // Pages of this server, and of its external URL at `proxy.example`, can make changes.
-    let own_pages = [
+    // Writes are allowed from the server's own origin and from its external URL.
+    let same_origin_headers = [
         ("origin", &*server.url),
         ("origin", "http://proxy.example"),
         ("sec-fetch-site", "same-origin"),
     ];
-    for (name, value) in own_pages {
+    for (name, value) in same_origin_headers {
         let request = server
             .admin()
             .post(format!("{}/api/v1/cluster/snapshot", server.url))
@@ -2043,7 +2051,7 @@ async fn pages_of_other_origins_cannot_change_anything() {
 }
 
 #[tokio::test]
-async fn silent_connections_do_not_keep_out_operators() {
+async fn idle_connections_do_not_lock_out_operators() {
     // The usual soft limit of 1,024 open files is too low for this test.
     let (_, hard_limit) = getrlimit(Resource::RLIMIT_NOFILE).unwrap();
     setrlimit(Resource::RLIMIT_NOFILE, hard_limit, hard_limit).unwrap();
@@ -2051,15 +2059,16 @@ async fn silent_connections_do_not_keep_out_operators() {
     let server = TestServer::with_alerts(0);
     let address = server.url.strip_prefix("https://").unwrap();
 
-    // Open more connections than the server keeps pending, and never begin their TLS handshake.
-    let mut silent = Vec::new();
+    // Exceed the pending connection limit with connections that never start a TLS handshake.
+    let mut idle = Vec::new();
     for _ in 0..PENDING_MAX + 100 {
-        silent.push(TcpStream::connect(address).await.unwrap());
+        idle.push(TcpStream::connect(address).await.unwrap());
     }
 
-    // Some further connections finish the handshake without a certificate, and send no request.
+    // Open more connections that complete the handshake without a certificate but never send a
+    // request.
     let tls = TlsConnector::from(Arc::new(
-        ClientTls::anonymous(&server.folder.path().join("ca.pem"))
+        ClientTls::anonymous(&server.dir.path().join("ca.pem"))
             .unwrap()
             .web_config(),
     ));
@@ -2073,7 +2082,7 @@ async fn silent_connections_do_not_keep_out_operators() {
         );
     }
 
-    // An operator still gets an answer within a second.
+    // An operator still gets a response within a second.
     let status = tokio::time::timeout(Duration::from_secs(1), server.get("/api/v1/status"))
         .await
         .unwrap()
@@ -2081,8 +2090,8 @@ async fn silent_connections_do_not_keep_out_operators() {
     assert_eq!(status, StatusCode::OK);
 }
 
-/// Returns the value of the cookie that a response sets.
-fn cookie(response: &reqwest::Response) -> String {
+/// Checks the session cookie's attributes and returns it as `name=value`.
+fn session_cookie(response: &reqwest::Response) -> String {
     let cookie = response.headers()["set-cookie"].to_str().unwrap();
     assert!(
         cookie.starts_with("__Host-")
@@ -2093,10 +2102,9 @@ fn cookie(response: &reqwest::Response) -> String {
 }
 
 #[tokio::test]
-async fn short_initial_password_only_permits_setting_a_new_one() {
+async fn short_initial_password_must_be_changed() {
     let server = TestServer::with_alerts(0);
 
-    // A member adds the first user, with the name `admin` and the password `admin`.
     let login = LoginMethod::Password(hash_password("admin").unwrap());
     let add = UserAction::ChangeAccount(AccountChange::AddFirstUser {
         user: "admin".into(),
@@ -2109,9 +2117,9 @@ async fn short_initial_password_only_permits_setting_a_new_one() {
         .unwrap()
         .unwrap();
 
-    // The initial password `admin` is too short to be used for a request.
+    // The initial password is too short to authenticate a request.
     let url = format!("{}/api/v1/session", server.url);
-    let (_, basic) = answer(
+    let (_, basic) = fetch_json(
         server
             .anonymous()
             .get(&url)
@@ -2120,32 +2128,33 @@ async fn short_initial_password_only_permits_setting_a_new_one() {
     .await;
     assert_eq!(basic["error"]["code"], "password_change_required");
 
-    // Each login has the password, an optional new password, and the expected error code. The
-    // logins happen in order. The fifth sets the long password, and then only that one works.
-    let long = "correct horse battery";
+    // Order matters: the fifth login sets the long password, after which the initial one stops
+    // working.
+    let long_password = "correct horse battery";
     for (password, new_password, error) in [
         ("wrong", None, Some("login_failed")),
-        ("wrong", Some(long), Some("login_failed")),
+        ("wrong", Some(long_password), Some("login_failed")),
         ("admin", None, Some("password_change_required")),
         ("admin", Some("short"), Some("invalid_parameter")),
-        ("admin", Some(long), None),
-        ("admin", Some(long), Some("login_failed")),
-        (long, None, None),
+        ("admin", Some(long_password), None),
+        ("admin", Some(long_password), Some("login_failed")),
+        (long_password, None, None),
     ] {
         let login = json!({"name": "admin", "password": password, "new_password": new_password});
-        let (_, response) = answer(server.anonymous().post(&url).json(&login)).await;
+        let (_, response) = fetch_json(server.anonymous().post(&url).json(&login)).await;
         assert_eq!(response["error"]["code"].as_str(), error, "{login}");
     }
 }
 
 #[tokio::test]
-async fn user_sets_his_password_with_a_link_and_logs_in_and_out() {
+async fn user_sets_password_via_link_then_logs_in_and_out() {
     let server = TestServer::with_alerts(0);
     let (url, browser) = (format!("{}/api/v1", server.url), server.anonymous());
 
-    // An admin adds a user without a password, and gets a link with a one-time secret.
+    // Adding a user without a password returns a one-time link.
     let new_user = json!({"name": "ada@example.org", "role": "analyst"});
-    let (status, added) = answer(server.admin().post(format!("{url}/users")).json(&new_user)).await;
+    let (status, added) =
+        fetch_json(server.admin().post(format!("{url}/users")).json(&new_user)).await;
     assert_eq!(status, StatusCode::OK, "{added}");
     let link = added["link"]
         .as_str()
@@ -2153,58 +2162,60 @@ async fn user_sets_his_password_with_a_link_and_logs_in_and_out() {
         .strip_prefix("login#link=")
         .unwrap();
 
-    // The link sets a password that is long enough, logs the user in, and works only once. `cookie`
-    // returns the session cookie that a response sets, as `name=value`.
-    let set = |password: &str| {
+    // The link enforces the minimum password length, logs the user in, and works only once.
+    let set_password = |password: &str| {
         browser
             .post(format!("{url}/session/link"))
             .json(&json!({"link": link, "password": password}))
     };
-    assert_eq!(answer(set("short")).await.0, StatusCode::BAD_REQUEST);
-    let response = set("correct horse battery").send().await.unwrap();
-    let session = cookie(&response);
+    assert_eq!(
+        fetch_json(set_password("short")).await.0,
+        StatusCode::BAD_REQUEST
+    );
+    let response = set_password("correct horse battery").send().await.unwrap();
+    let session = session_cookie(&response);
     assert_eq!(response.json::<Value>().await.unwrap()["role"], "analyst");
     assert_eq!(
-        answer(set("correct horse battery")).await.0,
+        fetch_json(set_password("correct horse battery")).await.0,
         StatusCode::UNAUTHORIZED,
-        "the link is used"
+        "the link should work only once"
     );
 
-    // The session is found among other cookies.
+    // The session cookie is recognized alongside other cookies.
     let show = |session: &str| {
         browser
             .get(format!("{url}/session"))
             .header("cookie", format!("a=b; {session}"))
     };
-    let (_, shown) = answer(show(&session)).await;
+    let (_, body) = fetch_json(show(&session)).await;
     assert_eq!(
-        (&shown["kind"], &shown["name"]),
+        (&body["kind"], &body["name"]),
         (&json!("user"), &json!("ada@example.org"))
     );
     assert!(
-        shown["permissions"]
+        body["permissions"]
             .as_array()
             .unwrap()
             .contains(&json!("silence"))
     );
 
-    // Changing the password gives a new session, and ends the earlier one.
+    // Changing the password starts a new session and invalidates the old one.
     let change =
         json!({"current_password": "correct horse battery", "password": "another horse battery"});
     let change = browser
         .post(format!("{url}/session/password"))
         .header("cookie", &session)
         .json(&change);
-    let changed = cookie(&change.send().await.unwrap());
+    let new_session = session_cookie(&change.send().await.unwrap());
     assert_eq!(
-        answer(show(&session)).await.0,
+        fetch_json(show(&session)).await.0,
         StatusCode::UNAUTHORIZED,
-        "other sessions end"
+        "other sessions should be invalidated"
     );
 
-    // The user logs in a second time. Logging out ends only the session that sends the request.
+    // Logging out invalidates only the current session.
     let log_in = json!({"name": "ada@example.org", "password": "another horse battery"});
-    let other = cookie(
+    let other_session = session_cookie(
         &browser
             .post(format!("{url}/session"))
             .json(&log_in)
@@ -2214,31 +2225,37 @@ async fn user_sets_his_password_with_a_link_and_logs_in_and_out() {
     );
     browser
         .delete(format!("{url}/session"))
-        .header("cookie", &changed)
+        .header("cookie", &new_session)
         .send()
         .await
         .unwrap();
-    assert_eq!(answer(show(&changed)).await.0, StatusCode::UNAUTHORIZED);
-    assert_eq!(answer(show(&other)).await.0, StatusCode::OK);
+    assert_eq!(
+        fetch_json(show(&new_session)).await.0,
+        StatusCode::UNAUTHORIZED
+    );
+    assert_eq!(fetch_json(show(&other_session)).await.0, StatusCode::OK);
 
-    // Logging out everywhere ends the remaining session.
+    // Logging out everywhere invalidates the remaining session.
     browser
         .delete(format!("{url}/session?everywhere=true"))
-        .header("cookie", &other)
+        .header("cookie", &other_session)
         .send()
         .await
         .unwrap();
-    assert_eq!(answer(show(&other)).await.0, StatusCode::UNAUTHORIZED);
+    assert_eq!(
+        fetch_json(show(&other_session)).await.0,
+        StatusCode::UNAUTHORIZED
+    );
 }
 
 #[tokio::test]
-async fn wrong_passwords_are_delayed_and_do_not_reveal_who_exists() {
+async fn failed_logins_back_off_without_revealing_usernames() {
     let server = TestServer::with_alerts(0);
     let (url, browser) = (format!("{}/api/v1", server.url), server.anonymous());
     for name in ["ada", "bob"] {
         let new_user = json!({"name": name, "role": "viewer", "password": "correct horse battery"});
         assert_eq!(
-            answer(server.admin().post(format!("{url}/users")).json(&new_user))
+            fetch_json(server.admin().post(format!("{url}/users")).json(&new_user))
                 .await
                 .0,
             StatusCode::OK
@@ -2246,19 +2263,20 @@ async fn wrong_passwords_are_delayed_and_do_not_reveal_who_exists() {
     }
     let log_in = async |name: &str, password: &str| {
         let login = json!({"name": name, "password": password});
-        answer(browser.post(format!("{url}/session")).json(&login)).await
+        fetch_json(browser.post(format!("{url}/session")).json(&login)).await
     };
 
     // The first five failures are not delayed. An unknown user gets the same response as a known
     // one.
     for _ in 0..5 {
-        let wrong = log_in("ada", "wrong horse battery").await;
-        assert_eq!(wrong.0, StatusCode::UNAUTHORIZED);
-        assert_eq!(wrong, log_in("nobody", "wrong horse battery").await);
+        let failure = log_in("ada", "wrong horse battery").await;
+        assert_eq!(failure.0, StatusCode::UNAUTHORIZED);
+        assert_eq!(failure, log_in("nobody", "wrong horse battery").await);
     }
 
-    // Now both names must wait, even with the right password. The first delay is one second, which
-    // hashing a password can outlast on a busy machine, so two more failures make it four seconds.
+    // Both names are now throttled, even with the correct password. On a busy machine, hashing can
+    // take longer than the initial one-second delay, so fail twice more to raise it to four
+    // seconds.
     for name in ["ada", "nobody"] {
         for _ in 0..2 {
             while log_in(name, "wrong horse battery").await.0 != StatusCode::UNAUTHORIZED {
@@ -2275,20 +2293,20 @@ async fn wrong_passwords_are_delayed_and_do_not_reveal_who_exists() {
     assert_eq!(
         log_in("bob", "correct horse battery").await.0,
         StatusCode::OK,
-        "others are not locked out"
+        "other users should not be locked out"
     );
 }
 
 #[tokio::test]
-async fn stolen_token_cannot_make_itself_permanent() {
+async fn token_cannot_create_credentials() {
     let server = TestServer::with_alerts(0);
     let (url, client) = (format!("{}/api/v1", server.url), server.anonymous());
 
-    // The user `admin` uses a session to create the token `ci`, which can then read the counters.
-    // The secret of a session is accepted as a bearer token too.
+    // Use an admin session to create a working token. Session secrets are also accepted as bearer
+    // tokens.
     let [(_, session), _] = server.add_user(ClientRole::Admin);
     let new_token = json!({"name": "ci", "role": "admin", "expires_in": "1h"});
-    let (_, added) = answer(
+    let (_, added) = fetch_json(
         client
             .post(format!("{url}/tokens"))
             .bearer_auth(&session)
@@ -2297,18 +2315,18 @@ async fn stolen_token_cannot_make_itself_permanent() {
     .await;
     let token = added["token"].as_str().unwrap();
     assert_eq!(
-        answer(client.get(format!("{url}/counters")).bearer_auth(token))
+        fetch_json(client.get(format!("{url}/counters")).bearer_auth(token))
             .await
             .0,
         StatusCode::OK
     );
 
-    // Even an admin's token can create neither another token nor a user.
+    // Even an admin token can't create tokens or users.
     for (path, body) in [
         ("tokens", &new_token),
         ("users", &json!({"name": "mallory", "role": "admin"})),
     ] {
-        let (status, _) = answer(
+        let (status, _) = fetch_json(
             client
                 .post(format!("{url}/{path}"))
                 .bearer_auth(token)
@@ -2318,13 +2336,13 @@ async fn stolen_token_cannot_make_itself_permanent() {
         assert_eq!(status, StatusCode::FORBIDDEN);
     }
 
-    // So revoking the token ends the access.
+    // Revoking the token is therefore enough to cut off access.
     let revoke = client
         .delete(format!("{url}/tokens/admin/ci"))
         .bearer_auth(&session);
-    assert_eq!(answer(revoke).await.0, StatusCode::OK);
+    assert_eq!(fetch_json(revoke).await.0, StatusCode::OK);
     assert_eq!(
-        answer(client.get(format!("{url}/counters")).bearer_auth(token))
+        fetch_json(client.get(format!("{url}/counters")).bearer_auth(token))
             .await
             .0,
         StatusCode::UNAUTHORIZED
@@ -2332,17 +2350,15 @@ async fn stolen_token_cannot_make_itself_permanent() {
 }
 
 #[tokio::test]
-async fn nobody_creates_a_token_above_the_role_or_scope_of_its_user() {
+async fn token_cannot_exceed_owner_role_or_scope() {
     let server = TestServer::with_alerts(0);
     let url = format!("{}/api/v1", server.url);
 
-    // The user is named `analyst`, after the role. `add` requests a token with a given role for
-    // that user.
-    let [(_, session), _] = server.add_user_with(Access {
+    let [(_, session), _] = server.add_user_with_access(Access {
         role: ClientRole::Analyst,
         scope: "rule = a".into(),
     });
-    let add = |client: Client, role: &str| {
+    let create_token = |client: Client, role: &str| {
         client
             .post(format!("{url}/tokens"))
             .json(&json!({"name": "ci", "user": "analyst", "role": role}))
@@ -2350,32 +2366,35 @@ async fn nobody_creates_a_token_above_the_role_or_scope_of_its_user() {
 
     // Neither the analyst nor an admin can create an admin token for the analyst.
     assert_eq!(
-        answer(add(server.anonymous(), "admin").bearer_auth(&session))
+        fetch_json(create_token(server.anonymous(), "admin").bearer_auth(&session))
             .await
             .0,
         StatusCode::FORBIDDEN
     );
     assert_eq!(
-        answer(add(server.admin(), "admin")).await.0,
+        fetch_json(create_token(server.admin(), "admin")).await.0,
         StatusCode::FORBIDDEN
     );
 
-    // A client certificate with the name `analyst` cannot create a token for the user of that name.
-    let namesake = server.client(ClientRole::Analyst);
+    // A client certificate named `analyst` can't create tokens for the user with the same name.
+    let certificate_client = server.client(ClientRole::Analyst);
     assert_eq!(
-        answer(add(namesake, "viewer")).await.0,
+        fetch_json(create_token(certificate_client, "viewer"))
+            .await
+            .0,
         StatusCode::NOT_FOUND,
-        "a certificate is not the user"
+        "a certificate should not act as the user with the same name"
     );
 
     // A token keeps its role and scope when its user is promoted.
-    let (_, added) = answer(add(server.anonymous(), "analyst").bearer_auth(&session)).await;
+    let (_, added) =
+        fetch_json(create_token(server.anonymous(), "analyst").bearer_auth(&session)).await;
     let promote = server
         .admin()
         .patch(format!("{url}/users/analyst"))
         .json(&json!({"role": "admin", "scope": ""}));
-    assert_eq!(answer(promote).await.0, StatusCode::OK);
-    let (_, shown) = answer(
+    assert_eq!(fetch_json(promote).await.0, StatusCode::OK);
+    let (_, body) = fetch_json(
         server
             .anonymous()
             .get(format!("{url}/session"))
@@ -2383,24 +2402,23 @@ async fn nobody_creates_a_token_above_the_role_or_scope_of_its_user() {
     )
     .await;
     assert_eq!(
-        (&shown["role"], &shown["scope"]),
+        (&body["role"], &body["scope"]),
         (&json!("analyst"), &json!("rule = a"))
     );
 }
 
 #[tokio::test]
-async fn next_user_with_a_name_inherits_nothing() {
+async fn recreated_user_does_not_inherit_credentials() {
     use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
     let server = TestServer::with_alerts(0);
     let (url, client) = (format!("{}/api/v1", server.url), server.anonymous());
 
-    // `add_user` returns the secrets of a session and of a token, each with a label.
-    let before = server.add_user(ClientRole::Viewer);
+    let old_secrets = server.add_user(ClientRole::Viewer);
 
-    // The user begins a request for a new token, but holds back the body. The server's
-    // `100 Continue` shows that it has authenticated the sender.
-    let mut tls = ClientTls::anonymous(&server.folder.path().join("ca.pem"))
+    // Start a request to create a token, but withhold the body. `100 Continue` confirms that the
+    // server has authenticated the caller.
+    let mut tls = ClientTls::anonymous(&server.dir.path().join("ca.pem"))
         .unwrap()
         .web_config();
     let socket = TcpStream::connect(server.url.strip_prefix("https://").unwrap())
@@ -2414,7 +2432,7 @@ async fn next_user_with_a_name_inherits_nothing() {
         .await
         .unwrap();
     let body = r#"{"name": "late"}"#;
-    let (_, session) = &before[0];
+    let (_, session) = &old_secrets[0];
     let head = format!(
         "POST /api/v1/tokens HTTP/1.1\r\nhost: a\r\nauthorization: Bearer {}\r\ncontent-type: application/json\r\n\
          content-length: {}\r\nconnection: close\r\nexpect: 100-continue\r\n\r\n",
@@ -2427,40 +2445,40 @@ async fn next_user_with_a_name_inherits_nothing() {
         .await
         .unwrap();
 
-    // `add_user` deletes the user and adds one with the same name. The request must now fail.
-    let after = server.add_user(ClientRole::Viewer);
+    // Delete and recreate the user. The in-flight request must now fail.
+    let new_secrets = server.add_user(ClientRole::Viewer);
     delayed.write_all(body.as_bytes()).await.unwrap();
     let mut response = String::new();
     delayed.read_to_string(&mut response).await.unwrap();
     assert!(
-        response.contains("the permissions have changed during the request"),
+        response.contains("permissions changed during the request"),
         "{response}"
     );
 
     // Only the new user's secrets work.
-    let show_session = |secret| answer(client.get(format!("{url}/session")).bearer_auth(secret));
-    for ((_, old), (_, new)) in before.iter().zip(&after) {
+    let show_session =
+        |secret| fetch_json(client.get(format!("{url}/session")).bearer_auth(secret));
+    for ((_, old), (_, new)) in old_secrets.iter().zip(&new_secrets) {
         assert_eq!(show_session(old).await.0, StatusCode::UNAUTHORIZED);
         assert_eq!(show_session(new).await.0, StatusCode::OK);
     }
 }
 
-/// Sends every request that a user with a scope can send, and looks for alerts outside of it.
+/// Checks that the routes available to a scoped user don't leak alerts outside the scope.
 #[tokio::test]
-async fn user_with_a_scope_sees_no_other_alerts() {
+async fn scoped_user_sees_only_alerts_in_scope() {
     let server = TestServer::with_alerts(3);
     let client = server.anonymous();
 
-    // The user is named `viewer`, after the role. An admin changes the scope with `set_scope`.
     let [(_, session), _] = server.add_user(ClientRole::Viewer);
     let set_scope = async |scope: &str| {
         let change = server
             .admin()
             .patch(format!("{}/api/v1/users/viewer", server.url));
-        answer(change.json(&json!({"scope": scope}))).await
+        fetch_json(change.json(&json!({"scope": scope}))).await
     };
 
-    // A scope must be a valid condition. Changing the scope ends the user's session.
+    // A scope must be a valid condition. Changing it invalidates the user's session.
     assert_eq!(set_scope("k8s.pod.name =").await.0, StatusCode::BAD_REQUEST);
     assert_eq!(
         set_scope("k8s.pod.name = web-2 or k8s.pod.name = web-9")
@@ -2469,7 +2487,7 @@ async fn user_with_a_scope_sees_no_other_alerts() {
         StatusCode::OK
     );
     assert_eq!(
-        answer(
+        fetch_json(
             client
                 .get(format!("{}/api/v1/alerts", server.url))
                 .bearer_auth(&session)
@@ -2479,15 +2497,15 @@ async fn user_with_a_scope_sees_no_other_alerts() {
         StatusCode::UNAUTHORIZED
     );
 
-    // The user is created again with that scope, to get a new session and a token. Alert `n` is
-    // from pod `web-n`, so this user may see only alert 2 of the three.
+    // Recreate the user with that scope to get a new session and token. Alert `n` comes from pod
+    // `web-n`, so only alert 2 is visible.
     let access = Access {
         role: ClientRole::Viewer,
         scope: "k8s.pod.name = web-2 or k8s.pod.name = web-9".into(),
     };
-    let [(_, session), (_, token)] = server.add_user_with(access);
+    let [(_, session), (_, token)] = server.add_user_with_access(access);
     let get = async |path: &str| {
-        answer(
+        fetch_json(
             client
                 .get(format!("{}/api/v1{path}", server.url))
                 .bearer_auth(&session),
@@ -2495,7 +2513,7 @@ async fn user_with_a_scope_sees_no_other_alerts() {
         .await
     };
 
-    // The other alerts are not listed, not even by a search for their pod, and are not found by ID.
+    // The other alerts can't be listed, searched for or fetched by ID.
     let (_, page) = get("/alerts").await;
     let alerts = page["alerts"].as_array().unwrap();
     assert_eq!(
@@ -2531,7 +2549,7 @@ async fn user_with_a_scope_sees_no_other_alerts() {
         json!({"returned": 1, "all": 1})
     );
 
-    // The facets count only the pod of the visible alert.
+    // Facets count only the visible alert's pod.
     let (status, facets) = get("/facets?field=k8s.pod.name").await;
     let facets = facets.to_string();
     assert_eq!(status, StatusCode::OK, "{facets}");
@@ -2540,8 +2558,8 @@ async fn user_with_a_scope_sees_no_other_alerts() {
         "{facets}"
     );
 
-    // No GET route shows the output of a hidden alert, which ends with the number of that alert.
-    // The stream is left out, because it never ends.
+    // No GET route leaks a hidden alert's output, which includes the alert number. Skip the stream,
+    // because it never finishes.
     let is_checked = |(method, url, _): &(Method, String, Permission)| {
         method == Method::GET && !url.ends_with("/stream")
     };
@@ -2557,7 +2575,7 @@ async fn user_with_a_scope_sees_no_other_alerts() {
     }
     assert!(routes_with_alerts >= 3, "{routes_with_alerts}");
 
-    // The user can test the routes only with an alert within the scope.
+    // Route tests accept only alerts within the scope.
     for (number, expected) in [(1, StatusCode::BAD_REQUEST), (2, StatusCode::OK)] {
         let alert: Value =
             serde_json::from_str(&testing::falco_json(number, &format!("web-{number}"))).unwrap();
@@ -2565,10 +2583,10 @@ async fn user_with_a_scope_sees_no_other_alerts() {
             .post(format!("{}/api/v1/routes/test", server.url))
             .bearer_auth(&session)
             .json(&alert);
-        assert_eq!(answer(test).await.0, expected);
+        assert_eq!(fetch_json(test).await.0, expected);
     }
 
-    // A change of the scope ends an open stream.
+    // Changing the scope closes open streams.
     let stream = client
         .get(format!("{}/api/v1/stream", server.url))
         .timeout(Duration::from_secs(10));
@@ -2576,41 +2594,39 @@ async fn user_with_a_scope_sees_no_other_alerts() {
     assert_eq!(set_scope("k8s.pod.name = web-9").await.0, StatusCode::OK);
     assert!(
         stream.text().await.is_ok(),
-        "the stream ends, although the token is still valid"
+        "the stream should close even though the token is still valid"
     );
 
-    // An admin with a scope cannot create a token for another user.
+    // A scoped admin can't create a token for another user.
     let scoped_admin = Access {
         role: ClientRole::Admin,
         scope: "k8s.pod.name = web-2".into(),
     };
-    let [(_, session), _] = server.add_user_with(scoped_admin);
+    let [(_, session), _] = server.add_user_with_access(scoped_admin);
     let token = json!({"name": "all", "user": "viewer"});
     let add = client
         .post(format!("{}/api/v1/tokens", server.url))
         .bearer_auth(&session)
         .json(&token);
     assert_eq!(
-        answer(add).await.0,
+        fetch_json(add).await.0,
         StatusCode::NOT_FOUND,
-        "the token of another user could see all alerts"
+        "another user's token could expose all alerts"
     );
 }
 
-/// The history and the state have the same three alerts, which form one finding. All are from the
-/// host `web-1`. Alert `n` is from the pod `web-n`, and arrived `n` milliseconds after 10:33:20.
 #[tokio::test]
-async fn finding_has_only_the_numbers_of_the_alerts_in_the_scope() {
+async fn finding_counts_only_alerts_in_scope() {
     let server = TestServer::with_alerts(3);
     server.cluster.admit(3);
-    let [(_, session), _] = server.add_user_with(Access {
+    let [(_, session), _] = server.add_user_with_access(Access {
         role: ClientRole::Viewer,
         scope: "k8s.pod.name = web-2".into(),
     });
 
-    // Only alert 2 is in the scope of the user. An admin sees that the finding has three alerts.
+    // Only alert 2 is in the user's scope. An admin sees all three of the finding's alerts.
     let url = format!("{}/api/v1/findings", server.url);
-    let scoped = answer(server.anonymous().get(url).bearer_auth(&session))
+    let scoped = fetch_json(server.anonymous().get(url).bearer_auth(&session))
         .await
         .1["findings"][0]
         .take();
@@ -2619,7 +2635,7 @@ async fn finding_has_only_the_numbers_of_the_alerts_in_the_scope() {
         3
     );
 
-    // For the user, the count, the hourly trend and both times are those of alert 2 alone.
+    // The scoped user's count, hourly trend and timestamps reflect only alert 2.
     let trend: u64 = scoped["trend"]
         .as_array()
         .unwrap()
@@ -2643,7 +2659,7 @@ async fn openapi_document_contains_every_route() {
     let (status, document) = server.get("/api/v1/openapi.json").await;
     assert_eq!(status, StatusCode::OK);
 
-    // The document and the router have the same routes, each written as `METHOD path`.
+    // The document and the router list the same routes.
     let documented = document["paths"]
         .as_object()
         .unwrap()
@@ -2657,19 +2673,18 @@ async fn openapi_document_contains_every_route() {
         });
     let mut registered: Vec<_> = routes::v1()
         .iter()
-        .map(|it| format!("{} {}{}", it.method, routes::V1, it.path))
+        .map(|endpoint| format!("{} {}{}", endpoint.method, routes::V1, endpoint.path))
         .collect();
     registered.sort();
     let mut documented: Vec<_> = documented.collect();
     documented.sort();
     assert_eq!(documented, registered);
 
-    // The document equals the file in the repository, from which the types of the web UI are
-    // generated.
+    // The document matches the checked-in file that the web UI's types are generated from.
     let text = serde_json::to_string_pretty(&document).unwrap() + "\n";
     expect_file!["../../../web/openapi.json"].assert_eq(&text);
 
-    // Each schema is referred to somewhere.
+    // Every schema is referenced.
     for name in document["components"]["schemas"]
         .as_object()
         .unwrap()
@@ -2681,30 +2696,30 @@ async fn openapi_document_contains_every_route() {
         );
     }
 
-    // As a sample, one route has the schema of its body.
-    let member = &document["paths"]["/api/v1/cluster/members"]["post"];
+    // Spot-check one route's request body schema.
+    let add_member = &document["paths"]["/api/v1/cluster/members"]["post"];
     assert_eq!(
-        member["requestBody"]["content"]["application/json"]["schema"]["$ref"],
+        add_member["requestBody"]["content"]["application/json"]["schema"]["$ref"],
         "#/components/schemas/NewMember"
     );
 }
 
-/// Checks that the API document describes each operation and parameter. Also sends each value of
-/// each enum, so that the document cannot list a value that the handler rejects.
+/// Also sends every enum value, to ensure that the document doesn't list a value that the handler
+/// rejects.
 #[tokio::test]
 async fn every_operation_and_parameter_is_described() {
     let server = TestServer::with_alerts(0);
     let (_, document) = server.get("/api/v1/openapi.json").await;
-    let is_text = |value: &Value| value.as_str().is_some_and(|text| !text.is_empty());
+    let is_nonempty = |value: &Value| value.as_str().is_some_and(|text| !text.is_empty());
     let mut ids = HashSet::new();
     for (path, methods) in document["paths"].as_object().unwrap() {
         for (method, operation) in methods.as_object().unwrap() {
             assert!(
-                is_text(&operation["summary"]) && is_text(&operation["tags"][0]),
+                is_nonempty(&operation["summary"]) && is_nonempty(&operation["tags"][0]),
                 "{method} {path}: use `route`"
             );
 
-            // The ID of an operation is derived from its summary, and must be unique.
+            // Operation IDs are derived from the summaries and must be unique.
             assert!(
                 ids.insert(&operation["operationId"]),
                 "{method} {path}: another route has this summary"
@@ -2712,35 +2727,38 @@ async fn every_operation_and_parameter_is_described() {
             for parameter in operation["parameters"].as_array().unwrap() {
                 let name = parameter["name"].as_str().unwrap();
                 assert!(
-                    is_text(&parameter["description"]),
-                    "{path}: describe `{name}` at its field or in PATH_PARAMETERS"
+                    is_nonempty(&parameter["description"]),
+                    "{path}: document `{name}` on its field or in PATH_PARAMETERS"
                 );
                 let reference = parameter["schema"]["$ref"].as_str();
 
-                // A reference is `#` and a JSON pointer into the document.
+                // A reference is `#` followed by a JSON pointer into the document.
                 let schema = reference.map_or(&parameter["schema"], |reference| {
                     document.pointer(&reference["#".len()..]).unwrap()
                 });
                 assert!(
-                    is_text(&schema["type"]),
+                    is_nonempty(&schema["type"]),
                     "{path}: `{name}` needs a single type"
                 );
 
-                // If the parameter is an enum, each of its values is sent. An `{id}` in the path
-                // becomes the ID of an arbitrary alert.
+                // Try every enum value, substituting an arbitrary alert ID for `{id}`.
                 for value in schema["enum"].as_array().into_iter().flatten() {
-                    let filled = path.replace("{id}", &testing::alert_id(7).to_string());
-                    let url = format!("{}{filled}?{name}={}", server.url, value.as_str().unwrap());
-                    // Facets require the parameter `field`, and other routes reject it.
+                    let concrete_path = path.replace("{id}", &testing::alert_id(7).to_string());
+                    let url = format!(
+                        "{}{concrete_path}?{name}={}",
+                        server.url,
+                        value.as_str().unwrap()
+                    );
+                    // `/facets` requires the `field` parameter, which other routes reject.
                     let url = if path.ends_with("/facets") {
                         format!("{url}&field=rule")
                     } else {
                         url
                     };
 
-                    // The history is empty, so a path with an ID is not found. A rejected value
-                    // would give 400.
-                    let expected = if filled == *path {
+                    // The history is empty, so paths with an ID return 404. A rejected value would
+                    // return 400.
+                    let expected = if concrete_path == *path {
                         StatusCode::OK
                     } else {
                         StatusCode::NOT_FOUND

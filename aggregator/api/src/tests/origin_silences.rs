@@ -1,10 +1,10 @@
-//! The silences that are offered when an incident is resolved as expected.
+//! Tests for the silences proposed when an incident is resolved as expected.
 
 use tiercel_alert::{Alert, FieldValue, Priority, Timestamp};
 use tiercel_detection::search::matcher::Matcher;
 
 use super::incidents::{READ, backup, backups, login, pod_audit_alert};
-use super::scenario::{Scenario, alert, each, items, text};
+use super::scenario::{Scenario, alert, items, pluck, text};
 use super::*;
 
 async fn try_propose(
@@ -12,7 +12,7 @@ async fn try_propose(
     incidents: &[Value],
     mut options: Value,
 ) -> (StatusCode, Value) {
-    options["incidents"] = each(incidents, "/id");
+    options["incidents"] = pluck(incidents, "/id");
     scenario.post("/incidents/silence-proposal", options).await
 }
 
@@ -22,13 +22,13 @@ async fn propose(scenario: &Scenario, incidents: &[Value], options: Value) -> Va
     proposal
 }
 
-async fn check_rejected(scenario: &Scenario, options: Value, reason: &str) {
+async fn assert_rejected(scenario: &Scenario, options: Value, reason: &str) {
     let (status, error) = try_propose(scenario, &scenario.incidents(&[]).await, options).await;
     assert!(status.is_client_error(), "{error}");
     assert!(error.to_string().contains(reason), "{error}");
 }
 
-/// Makes the requests of the "This is expected" dialog for all open incidents.
+/// Sends the same requests as the "This is expected" dialog, for all open incidents.
 async fn mark_expected(scenario: &Scenario, options: Value) -> Value {
     let incidents = scenario.incidents(&[("status", "open")]).await;
     let proposal = propose(scenario, &incidents, options).await;
@@ -36,46 +36,52 @@ async fn mark_expected(scenario: &Scenario, options: Value) -> Value {
 
     let silence = json!({"matchers": proposal["matchers"], "endsAt": tiercel_rest::NO_END});
     let url = format!("{}/api/v2/silences", scenario.server.url);
-    let (status, added) = answer(scenario.server.admin().post(url).json(&silence)).await;
+    let (status, added) = fetch_json(scenario.server.admin().post(url).json(&silence)).await;
     assert_eq!((status, &added["warnings"]), (StatusCode::OK, &Value::Null));
     proposal
 }
 
-fn silences(proposal: &Value, alert: &Alert) -> bool {
+fn proposal_matches(proposal: &Value, alert: &Alert) -> bool {
     let mut matchers = items(&proposal["matchers"]).iter();
     matchers.all(|matcher| Matcher::parse(text(matcher)).unwrap().matches(alert))
 }
 
 /// Returns a copy of `fields` with some of them added or replaced.
-fn with(fields: &Value, changes: &Value) -> Value {
+fn with_overrides(fields: &Value, changes: &Value) -> Value {
     let mut fields = fields.as_object().unwrap().clone();
     fields.extend(changes.as_object().unwrap().clone());
     fields.into()
 }
 
-/// Proposes the silence for an alert with this source and these fields. The silence must match the
-/// alert after each of the changes in `same`, and after none of those in `other`.
-async fn check(source: &str, fields: &Value, same: &[Value], other: &[Value]) {
-    let changed = |changes: &Value| Alert {
+/// Proposes a silence for an alert, then checks that it still matches after each change in
+/// `matching` and no longer matches after each change in `non_matching`.
+async fn check_proposal(source: &str, fields: &Value, matching: &[Value], non_matching: &[Value]) {
+    let alert_with = |changes: &Value| Alert {
         source: source.into(),
-        ..alert(1, "node-1", "Warning", READ, &with(fields, changes))
+        ..alert(
+            1,
+            "node-1",
+            "Warning",
+            READ,
+            &with_overrides(fields, changes),
+        )
     };
-    let original = changed(&json!({}));
+    let original = alert_with(&json!({}));
 
     let mut scenario = Scenario::new();
     scenario.post_from_falco(std::slice::from_ref(&original));
     let proposal = propose(&scenario, &scenario.incidents(&[]).await, json!({})).await;
 
-    assert!(silences(&proposal, &original), "{proposal:#}");
-    for changes in same {
+    assert!(proposal_matches(&proposal, &original), "{proposal:#}");
+    for changes in matching {
         assert!(
-            silences(&proposal, &changed(changes)),
+            proposal_matches(&proposal, &alert_with(changes)),
             "{changes}: {proposal:#}"
         );
     }
-    for changes in other {
+    for changes in non_matching {
         assert!(
-            !silences(&proposal, &changed(changes)),
+            !proposal_matches(&proposal, &alert_with(changes)),
             "{changes}: {proposal:#}"
         );
     }
@@ -88,11 +94,13 @@ async fn check(source: &str, fields: &Value, same: &[Value], other: &[Value]) {
         source: "okta".into(),
         ..original
     };
-    assert!(!silences(&proposal, &other_rule) && !silences(&proposal, &other_source));
+    assert!(
+        !proposal_matches(&proposal, &other_rule) && !proposal_matches(&proposal, &other_source)
+    );
 }
 
 #[tokio::test]
-async fn nightly_backup_takes_one_decision_and_the_same_command_in_a_login_still_pages() {
+async fn silenced_backup_command_still_pages_from_login() {
     let mut scenario = Scenario::new();
     let hosts = ["db-1", "db-2", "web.1"];
     scenario.send(&backups(600, &hosts));
@@ -101,7 +109,7 @@ async fn nightly_backup_takes_one_decision_and_the_same_command_in_a_login_still
     let proposal = mark_expected(&scenario, json!({})).await;
     assert_eq!(
         proposal["description"],
-        "Silences \"Sensitive file read\" from scheduled job of root: tar czf /backup/etc.tgz /etc, on db-1, db-2 and web.1."
+        "Silences \"Sensitive file read\" from scheduled job for root: tar czf /backup/etc.tgz /etc, on db-1, db-2 and web.1."
     );
     assert_eq!(
         proposal["matchers"],
@@ -119,9 +127,9 @@ async fn nightly_backup_takes_one_decision_and_the_same_command_in_a_login_still
     assert!(audit.to_string().contains("until removed"), "{audit}");
 
     // The next backup neither pages nor enters the queue.
-    let pages = scenario.pages();
+    let pages = scenario.page_count();
     scenario.send(&backups(0, &hosts));
-    assert_eq!(scenario.pages(), pages);
+    assert_eq!(scenario.page_count(), pages);
     assert_eq!(scenario.get("/queue", &[]).await["groups"], json!([]));
 
     let origin = json!({"origin.kind": "login", "origin.user": "root", "origin.address": "192.0.2.7", "origin.name": null});
@@ -130,42 +138,45 @@ async fn nightly_backup_takes_one_decision_and_the_same_command_in_a_login_still
         "db-1",
         "Warning",
         READ,
-        &with(&backup("/etc/shadow"), &origin),
+        &with_overrides(&backup("/etc/shadow"), &origin),
     )]);
-    assert_eq!(scenario.pages(), pages + 1);
+    assert_eq!(scenario.page_count(), pages + 1);
     let queue = scenario.get("/queue", &[]).await;
     assert_eq!(
-        each(items(&queue["groups"]), "/name"),
-        json!(["db-1, login of root from 192.0.2.7"])
+        pluck(items(&queue["groups"]), "/name"),
+        json!(["db-1, login by root from 192.0.2.7"])
     );
 }
 
 #[tokio::test]
-async fn silence_reaches_other_hosts_only_on_request() {
+async fn silence_covers_other_hosts_only_on_request() {
     let mut scenario = Scenario::new();
     scenario.send(&backups(60, &["db-1"]));
     let incidents = scenario.incidents(&[]).await;
     let on_new_host = &backups(0, &["db-9"])[0];
 
-    assert!(!silences(
+    assert!(!proposal_matches(
         &propose(&scenario, &incidents, json!({})).await,
         on_new_host
     ));
-    assert!(silences(
+    assert!(proposal_matches(
         &propose(&scenario, &incidents, json!({"hosts": ["db-*"]})).await,
         on_new_host
     ));
 }
 
 #[tokio::test]
-async fn rule_of_one_host_is_not_silenced_on_the_others_of_its_group() {
+async fn rule_seen_on_only_one_host_is_not_silenced() {
     let mut scenario = Scenario::new();
     let upload = |host| alert(50, host, "Warning", "Upload", &backup("/backup/etc.tgz"));
     scenario.send(&backups(60, &["db-1", "db-2"]));
     scenario.send(&[upload("db-2")]);
 
     let proposal = propose(&scenario, &scenario.incidents(&[]).await, json!({})).await;
-    assert!(!silences(&proposal, &upload("db-2")) && !silences(&proposal, &upload("db-1")));
+    assert!(
+        !proposal_matches(&proposal, &upload("db-2"))
+            && !proposal_matches(&proposal, &upload("db-1"))
+    );
     assert_eq!(
         proposal["warnings"],
         json!(["\"Upload\" is not covered and will still alert"])
@@ -173,7 +184,7 @@ async fn rule_of_one_host_is_not_silenced_on_the_others_of_its_group() {
 }
 
 #[tokio::test]
-async fn silence_has_the_host_name_of_the_alerts_even_if_the_agent_has_another_name() {
+async fn silence_uses_alert_hostname_not_agent_name() {
     let mut scenario = Scenario::new();
     let alerts = backups(60, &["localhost"]);
     scenario.admit(&testing::agent("db-1"), &alerts);
@@ -181,113 +192,119 @@ async fn silence_has_the_host_name_of_the_alerts_even_if_the_agent_has_another_n
 
     let incidents = scenario.incidents(&[]).await;
     assert_eq!(incidents[0]["origin"]["host"], "localhost (db-1)");
-    assert!(silences(
+    assert!(proposal_matches(
         &propose(&scenario, &incidents, json!({})).await,
         &alerts[0]
     ));
 }
 
 #[tokio::test]
-async fn silence_of_a_login_needs_its_user_and_address_outside_of_tmux() {
-    let other = [
+async fn login_silence_matches_user_and_address_but_not_tmux() {
+    let non_matching = [
         json!({"origin.address": "192.0.2.10"}),
         json!({"origin.address": null}),
         json!({"origin.user": "bob"}),
         json!({"origin.name": "tmux"}),
     ];
-    let same = [json!({"fd.name": "/etc/sudoers"})];
-    check("syscall", &login("192.0.2.1", "/etc/shadow"), &same, &other).await;
+    let matching = [json!({"fd.name": "/etc/sudoers"})];
+    check_proposal(
+        "syscall",
+        &login("192.0.2.1", "/etc/shadow"),
+        &matching,
+        &non_matching,
+    )
+    .await;
 }
 
 #[tokio::test]
-async fn silence_of_a_job_has_its_whole_command() {
+async fn job_silence_matches_full_command() {
     let command =
         |end| json!({"origin.name": format!("sh -c \"a\\|.*{}\n{end}\"", "x".repeat(300))});
-    let fields = with(&backup("/etc/shadow"), &command("a"));
-    check("syscall", &fields, &[], &[command("b")]).await;
+    let fields = with_overrides(&backup("/etc/shadow"), &command("a"));
+    check_proposal("syscall", &fields, &[], &[command("b")]).await;
 }
 
 #[tokio::test]
-async fn silence_of_a_host_names_the_program_and_excludes_the_other_origins_on_that_host() {
+async fn host_silence_excludes_other_programs_and_origins() {
     let fields = json!({
         "proc.exepath": "/usr/bin/tar", "container.id": "host", "container.name": "host", "k8s.ns.name": null,
         "k8s.pod.name": "<NA>",
     });
-    let other = [
+    let non_matching = [
         json!({"proc.exepath": "/usr/bin/cat"}),
         json!({"origin.kind": "login"}),
         json!({"container.id": "3ad7b26ded6d"}),
         json!({"container.name": "db"}),
         json!({"k8s.ns.name": "shop", "k8s.pod.name": "cart-0"}),
     ];
-    check(
+    check_proposal(
         "syscall",
         &fields,
         &[json!({"fd.name": "/etc/sudoers"})],
-        &other,
+        &non_matching,
     )
     .await;
 }
 
 #[tokio::test]
-async fn silence_of_a_container_outlasts_its_id_and_excludes_other_containers_of_its_image() {
+async fn container_silence_matches_by_name_not_id_or_image() {
     let fields = json!({"container.name": "db", "container.id": "3ad7b26ded6d", "container.image.repository": "postgres"});
-    let other = [
+    let non_matching = [
         json!({"container.name": "db2"}),
         json!({"origin.kind": "login"}),
         json!({"k8s.ns.name": "shop", "k8s.pod.name": "db-0"}),
     ];
-    check(
+    check_proposal(
         "syscall",
         &fields,
         &[json!({"container.id": "0123456789ab"})],
-        &other,
+        &non_matching,
     )
     .await;
 }
 
 #[tokio::test]
-async fn silence_of_a_workload_covers_its_next_pods_and_no_other_workload() {
+async fn workload_silence_covers_new_pods_but_not_other_workloads() {
     for (namespace, pod) in [
         ("k8s.ns.name", "k8s.pod.name"),
         ("k8smeta.ns.name", "k8smeta.pod.name"),
     ] {
         let fields = json!({namespace: "shop", pod: "cart-7d9f6c5b8d-x2kqp"});
-        let other = [
+        let non_matching = [
             json!({pod: "cart-admin-7d9f6c5b8d-x2kqp"}),
             json!({namespace: "test"}),
             json!({"origin.kind": "login"}),
         ];
-        check(
+        check_proposal(
             "syscall",
             &fields,
             &[json!({pod: "cart-676b6c5bbc-4xc6t"})],
-            &other,
+            &non_matching,
         )
         .await;
     }
 }
 
 #[tokio::test]
-async fn silence_of_audit_events_names_the_kubernetes_user() {
+async fn audit_silence_matches_kubernetes_user() {
     let secret = json!({
         "ka.user.name": "kim", "ka.target.resource": "secrets", "ka.target.namespace": "shop", "ka.target.name": "cart-0",
     });
-    let pod = with(
+    let pod = with_overrides(
         &secret,
         &json!({"ka.target.resource": "pods", "ka.target.subresource": "exec"}),
     );
     let other_user = json!({"ka.user.name": "eve"});
 
     let other_name = json!({"ka.target.name": "db-0"});
-    check(
+    check_proposal(
         "k8s_audit",
         &secret,
         std::slice::from_ref(&other_name),
         &[other_user.clone(), pod.clone()],
     )
     .await;
-    check(
+    check_proposal(
         "k8s_audit",
         &pod,
         &[json!({"ka.target.name": "cart-1"})],
@@ -297,16 +314,16 @@ async fn silence_of_audit_events_names_the_kubernetes_user() {
 }
 
 #[tokio::test]
-async fn incident_without_alerts_in_the_history_gets_no_silence() {
+async fn rejects_incident_missing_from_history() {
     let scenario = Scenario::new();
     scenario.server.cluster.admit(1);
 
     let reason = "cannot silence shop/web: its alerts are not in the history";
-    check_rejected(&scenario, json!({}), reason).await;
+    assert_rejected(&scenario, json!({}), reason).await;
 }
 
 #[tokio::test]
-async fn sender_cannot_slip_a_rule_into_a_silence_without_changing_the_revision() {
+async fn low_priority_alert_cannot_add_rule_to_silence() {
     let in_pod = |host, priority, rule| {
         let pod = json!({"k8s.ns.name": "shop", "k8s.pod.name": "pay-0"});
         alert(1, host, priority, rule, &pod)
@@ -321,7 +338,7 @@ async fn sender_cannot_slip_a_rule_into_a_silence_without_changing_the_revision(
     let proposal = propose(&scenario, &scenario.incidents(&[]).await, json!({})).await;
 
     let are_silenced = [READ, "Upload", "Reverse shell"]
-        .map(|rule| silences(&proposal, &in_pod("node-1", "Critical", rule)));
+        .map(|rule| proposal_matches(&proposal, &in_pod("node-1", "Critical", rule)));
     assert_eq!(are_silenced, [true, true, false]);
 }
 
@@ -333,28 +350,28 @@ async fn proposal_with_an_oversized_matcher_is_rejected() {
     let mut scenario = Scenario::new();
     scenario.post_from_falco(&Vec::from_iter(alerts));
 
-    check_rejected(&scenario, json!({}), "`ka.user.name` matcher would exceed").await;
-    check_rejected(&scenario, json!({}), "match part of the value").await;
+    assert_rejected(&scenario, json!({}), "`ka.user.name` matcher would exceed").await;
+    assert_rejected(&scenario, json!({}), "match part of the value").await;
 }
 
 #[tokio::test]
-async fn options_must_suit_the_origin() {
+async fn rejects_options_that_do_not_apply_to_origin() {
     let mut scenario = Scenario::new();
     scenario.send(&backups(60, &["db-1"]));
-    check_rejected(&scenario, json!({"administration": true}), "not a login").await;
-    check_rejected(&scenario, json!({"addresses": ["*"]}), "not an SSH login").await;
-    check_rejected(&scenario, json!({"hosts": []}), "empty").await;
+    assert_rejected(&scenario, json!({"administration": true}), "not a login").await;
+    assert_rejected(&scenario, json!({"addresses": ["*"]}), "not an SSH login").await;
+    assert_rejected(&scenario, json!({"hosts": []}), "empty").await;
 
-    scenario.send(&recorded("deployment", &[]));
-    check_rejected(&scenario, json!({}), "different origins").await;
+    scenario.send(&recorded_alerts("deployment", &[]));
+    assert_rejected(&scenario, json!({}), "different origins").await;
 }
 
 #[tokio::test]
 async fn mistyped_addresses_and_hosts_are_reported() {
     let mut scenario = Scenario::new();
-    scenario.send(&recorded("deployment", &[]));
+    scenario.send(&recorded_alerts("deployment", &[]));
     for address in ["*", "**", "laptop.example.org", "192.0.2.0/24"] {
-        check_rejected(
+        assert_rejected(
             &scenario,
             json!({"addresses": [address]}),
             "invalid address",
@@ -367,13 +384,13 @@ async fn mistyped_addresses_and_hosts_are_reported() {
     assert!(
         items(&proposal["warnings"])
             .iter()
-            .any(|it| text(it).starts_with("host ")),
+            .any(|warning| text(warning).starts_with("host ")),
         "{proposal}"
     );
 }
 
 #[tokio::test]
-async fn job_that_names_its_host_takes_one_silence() {
+async fn one_silence_covers_host_specific_job_commands() {
     let run = |host: &str, target: &str| {
         let name = json!({"origin.name": format!("backup --to /srv/{target}")});
         alert(
@@ -381,7 +398,7 @@ async fn job_that_names_its_host_takes_one_silence() {
             host,
             "Warning",
             READ,
-            &with(&backup("/etc/shadow"), &name),
+            &with_overrides(&backup("/etc/shadow"), &name),
         )
     };
     let mut scenario = Scenario::new();
@@ -389,16 +406,16 @@ async fn job_that_names_its_host_takes_one_silence() {
     scenario.send(&runs);
 
     let proposal = mark_expected(&scenario, json!({})).await;
-    assert!(runs.iter().all(|run| silences(&proposal, run)));
-    assert!(!silences(&proposal, &run("db-1", "www")));
+    assert!(runs.iter().all(|run| proposal_matches(&proposal, run)));
+    assert!(!proposal_matches(&proposal, &run("db-1", "www")));
 }
 
 const AS_ALICE: [(&str, &str); 2] = [("origin.user", "alice"), ("origin.address", "192.0.2.10")];
 
-/// Returns the recorded alerts of a lab scenario as if they happened now, with some fields replaced.
-fn recorded(name: &str, changes: &[(&str, &str)]) -> Vec<Alert> {
+/// Returns a lab scenario's recorded alerts, with the current timestamp and some fields replaced.
+fn recorded_alerts(name: &str, changes: &[(&str, &str)]) -> Vec<Alert> {
     let mut alerts = Vec::from_iter(tiercel_loadtest::recorded::scenario(name).cloned());
-    assert!(!alerts.is_empty(), "{name} is not recorded");
+    assert!(!alerts.is_empty(), "no recording named {name}");
 
     for alert in &mut alerts {
         alert.time = Timestamp(NOW.0 * 1_000_000);
@@ -417,55 +434,55 @@ fn recorded(name: &str, changes: &[(&str, &str)]) -> Vec<Alert> {
     alerts
 }
 
-/// Marks the backup as expected, and then Alice's work on web-1, for all hosts.
-async fn quieted_lab() -> Scenario {
+/// Marks the backup as expected, then marks Alice's work on web-1 as expected on all hosts.
+async fn lab_with_silences() -> Scenario {
     let mut scenario = Scenario::new();
-    scenario.send(&recorded("backup", &[]));
+    scenario.send(&recorded_alerts("backup", &[]));
     assert_eq!(
         mark_expected(&scenario, json!({})).await["days"],
         Value::Null
     );
 
-    let mut work = recorded("administration", &[]);
+    let mut work = recorded_alerts("administration", &[]);
     work.retain(|alert| &*alert.hostname == "web-1");
     scenario.send(&work);
     let proposal = mark_expected(&scenario, json!({"hosts": ["*"]})).await;
     assert_eq!(
         proposal["description"],
-        "Silences routine administration (11 rules) from login of alice from 192.0.2.10, on all hosts."
+        "Silences routine administration (11 rules) from login by alice from 192.0.2.10, on all hosts."
     );
     assert_eq!(proposal["days"], 30);
     scenario
 }
 
 #[tokio::test]
-async fn one_decision_each_quiets_the_recorded_backup_administration_and_deployment() {
-    let mut scenario = quieted_lab().await;
-    scenario.send(&recorded("deployment", &[]));
+async fn one_decision_silences_each_routine_scenario() {
+    let mut scenario = lab_with_silences().await;
+    scenario.send(&recorded_alerts("deployment", &[]));
     mark_expected(&scenario, json!({})).await;
-    let pages = scenario.pages();
+    let pages = scenario.page_count();
 
     for name in ["backup", "administration", "deployment"] {
-        scenario.send(&recorded(name, &[]));
+        scenario.send(&recorded_alerts(name, &[]));
     }
 
-    assert_eq!(scenario.pages(), pages);
+    assert_eq!(scenario.page_count(), pages);
     assert_eq!(scenario.get("/queue", &[]).await["groups"], json!([]));
 }
 
 #[tokio::test]
 async fn recorded_intrusions_still_page() {
-    let from_her_network = [("origin.user", "alice"), ("origin.address", "192.0.2.20")];
+    let from_same_subnet = [("origin.user", "alice"), ("origin.address", "192.0.2.20")];
     for name in ["stolen-key", "quiet-intruder", "long-intrusion"] {
-        for changes in [&[][..], &from_her_network, &AS_ALICE] {
-            let mut scenario = quieted_lab().await;
-            let pages = scenario.pages();
+        for changes in [&[][..], &from_same_subnet, &AS_ALICE] {
+            let mut scenario = lab_with_silences().await;
+            let pages = scenario.page_count();
 
-            scenario.send(&recorded(name, changes));
+            scenario.send(&recorded_alerts(name, changes));
 
             let queue = scenario.get("/queue", &[]).await;
             assert_eq!(queue["open"]["groups"], 1, "{name} {changes:?}");
-            assert!(scenario.pages() > pages, "{name} {changes:?}");
+            assert!(scenario.page_count() > pages, "{name} {changes:?}");
             let silenced = scenario
                 .list_alerts(&[("condition", "outcome = silenced")])
                 .await;
@@ -479,9 +496,9 @@ async fn recorded_intrusions_still_page() {
 }
 
 #[tokio::test]
-async fn administration_leaves_out_strong_evidence_in_the_resolved_incident() {
+async fn administration_silence_excludes_strong_attack_evidence() {
     let mut scenario = Scenario::new();
-    scenario.send(&recorded("web-shell", &[]));
+    scenario.send(&recorded_alerts("web-shell", &[]));
     let incidents = [scenario.incident("origin.kind = login").await];
     let download = "Downloaded file executed";
 
@@ -490,44 +507,44 @@ async fn administration_leaves_out_strong_evidence_in_the_resolved_incident() {
     assert!(routine["warnings"].to_string().contains(download));
     assert!(routine["rule_file"].is_string());
 
-    // That rule is a correlation, which the rule file can't change.
+    // The download rule is a correlation, which the rule file can't change.
     let explicit = propose(&scenario, &incidents, json!({"administration": false})).await;
     assert!(items(&explicit["rules"]).contains(&json!(download)));
     assert!(explicit["rule_file"].is_null());
 }
 
 #[tokio::test]
-async fn login_reaches_other_addresses_only_on_request() {
+async fn login_silence_covers_requested_addresses() {
     let mut scenario = Scenario::new();
-    scenario.send(&recorded("deployment", &[]));
+    scenario.send(&recorded_alerts("deployment", &[]));
     let options = json!({"addresses": ["203.0.113.1", " 192.0.2.*"]});
     let proposal = mark_expected(&scenario, options).await;
 
     let is_silenced = |address| {
-        silences(
+        proposal_matches(
             &proposal,
-            &recorded("deployment", &[("origin.address", address)])[0],
+            &recorded_alerts("deployment", &[("origin.address", address)])[0],
         )
     };
     assert!(is_silenced("192.0.2.99") && !is_silenced("192.0.20.1"));
 }
 
 #[tokio::test]
-async fn timeline_includes_the_silenced_alerts_of_its_own_origin() {
-    let mut scenario = quieted_lab().await;
-    scenario.send(&recorded("backup", &[]));
+async fn timeline_includes_silenced_alerts_from_same_origin() {
+    let mut scenario = lab_with_silences().await;
+    scenario.send(&recorded_alerts("backup", &[]));
     scenario.admit(
         &testing::agent("impostor"),
-        &recorded("deployment", &AS_ALICE),
+        &recorded_alerts("deployment", &AS_ALICE),
     );
-    scenario.send(&recorded("stolen-key", &AS_ALICE));
+    scenario.send(&recorded_alerts("stolen-key", &AS_ALICE));
 
     let incident = scenario.incident("priority = critical").await;
     let details = scenario.details(&incident).await;
 
     let timeline = items(&details["timeline"]).iter();
     assert_eq!(
-        Value::from_iter(timeline.map(|it| json!([it["alert"]["rule"], it["silenced"]]))),
+        Value::from_iter(timeline.map(|entry| json!([entry["alert"]["rule"], entry["silenced"]]))),
         json!([
             ["SSH authorized keys changed", true],
             ["Sudo policy changed", true],
@@ -540,22 +557,22 @@ async fn timeline_includes_the_silenced_alerts_of_its_own_origin() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn amtool_updates_and_expires_a_silence_without_an_end() {
+async fn amtool_updates_and_expires_indefinite_silence() {
     if !tiercel_skip::has_program("amtool") {
         return;
     }
-    let scenario = quieted_lab().await;
+    let scenario = lab_with_silences().await;
     let server = &scenario.server;
 
-    let [_, (_, token)] = server.add_user_with(Access {
+    let [_, (_, token)] = server.add_user_with_access(Access {
         role: ClientRole::Analyst,
         scope: "".into(),
     });
     let config = json!({
         "authorization": {"credentials": token},
-        "tls_config": {"ca_file": server.folder.path().join("ca.pem")},
+        "tls_config": {"ca_file": server.dir.path().join("ca.pem")},
     });
-    let config_file = server.folder.path().join("amtool.yaml");
+    let config_file = server.dir.path().join("amtool.yaml");
     std::fs::write(&config_file, config.to_string()).unwrap();
 
     let amtool = |arguments: &str| {
@@ -572,8 +589,8 @@ async fn amtool_updates_and_expires_a_silence_without_an_end() {
     let ids = amtool("silence query --quiet");
     let id = ids.lines().next().unwrap();
     amtool(&format!("silence update --comment=reviewed {id}"));
-    let listed = amtool("silence query");
-    let line = listed.lines().find(|line| line.starts_with(id)).unwrap();
+    let listing = amtool("silence query");
+    let line = listing.lines().find(|line| line.starts_with(id)).unwrap();
     assert!(
         line.contains("9999-01-01") && line.contains("reviewed"),
         "{line}"

@@ -1,4 +1,4 @@
-//! A server whose alerts have passed the real routing, state and history.
+//! A test harness that runs alerts through the real router, state machine and history.
 
 use tiercel_alert::Alert;
 use tiercel_state::{
@@ -8,14 +8,14 @@ use tiercel_state::{
 
 use super::*;
 
-/// The receiver of all alerts. It gets one thread of messages for each incident group.
+/// The receiver for all alerts. It gets one message thread per incident group.
 pub(super) const PAGER: &str = "pagerduty";
 
-/// The key with which the cluster signs links.
+/// The cluster's link signing key.
 pub(super) const LINK_KEY: LinkKey = LinkKey([7; 32]);
 
 pub(super) struct Scenario {
-    /// The seed of the generated alerts, for the messages of failed assertions.
+    /// The alert generator's seed, included in assertion messages.
     pub(super) seed: u64,
     pub(super) server: TestServer,
     /// All notifications that [`PAGER`] has received.
@@ -25,7 +25,7 @@ pub(super) struct Scenario {
     log_index: u64,
 }
 
-/// Returns an alert about a system call that happened this many seconds before [`NOW`].
+/// Returns a syscall alert that occurred `seconds_ago` seconds before [`NOW`].
 pub(super) fn alert(
     seconds_ago: u64,
     hostname: &str,
@@ -41,7 +41,7 @@ pub(super) fn alert(
 }
 
 impl Scenario {
-    /// Starts a server without alerts. Requests come from an admin.
+    /// Starts a server with no alerts. Requests are sent as an admin.
     pub(super) fn new() -> Self {
         let server = TestServer::with_alerts(0);
         server
@@ -69,7 +69,7 @@ impl Scenario {
         }
     }
 
-    /// Processes each alert as if the agent of its host had sent it, and waits for the history.
+    /// Processes each alert as if its host's agent had sent it, then flushes the history.
     pub(super) fn send(&mut self, alerts: &[Alert]) {
         for alert in alerts {
             self.admit(
@@ -80,7 +80,7 @@ impl Scenario {
         self.flush();
     }
 
-    /// Like [`Self::send`], for alerts that Falco posts to the HTTP input.
+    /// Like [`Self::send`], but as if Falco had posted the alerts to the HTTP input.
     pub(super) fn post_from_falco(&mut self, alerts: &[Alert]) {
         let sender = Sender {
             kind: SenderKind::HttpInput,
@@ -92,8 +92,8 @@ impl Scenario {
         self.flush();
     }
 
-    /// Processes alerts as one entry of the log, at the time of the first alert. If an earlier API
-    /// request has changed the state, the clock of the state is already at [`NOW`].
+    /// Applies the alerts as a single log entry at the first alert's timestamp. If an earlier API
+    /// request changed the state, its clock has already advanced to [`NOW`].
     pub(super) fn admit(&mut self, sender: &Sender, alerts: &[Alert]) {
         let at = UnixMillis(alerts[0].time.0 / 1_000_000);
         self.run_timers(at);
@@ -127,11 +127,12 @@ impl Scenario {
         deliver(&mut state, &mut self.notifications);
     }
 
-    /// Fires the timers of the state up to this time, and delivers what they cause.
+    /// Fires all timers due by `until` and delivers the resulting notifications.
     pub(super) fn run_timers(&mut self, until: UnixMillis) {
         let mut state = self.server.cluster.state.lock().unwrap();
 
-        // The clock of a new state is in 1970. As in a real cluster, the first command sets it.
+        // A new state's clock starts at the Unix epoch. As in a real cluster, the first command
+        // sets it.
         if state.now() == UnixMillis(0) {
             state.apply(Command::Tick { at: until });
         }
@@ -143,19 +144,19 @@ impl Scenario {
         }
     }
 
-    /// Writes the history. An imbalance would mean that the counters of the state do not add up.
+    /// Flushes the history and checks that the state's counters add up.
     pub(super) fn flush(&self) {
         assert!(self.server.history.flush());
         assert_eq!(self.server.cluster.state.lock().unwrap().imbalance(), 0);
     }
 
-    /// Returns the number of notifications with new alerts.
-    pub(super) fn pages(&self) -> usize {
+    /// Returns how many times [`PAGER`] was paged about new alerts.
+    pub(super) fn page_count(&self) -> usize {
         let is_page = |notification: &&Notification| notification.event == NotificationEvent::Alert;
         self.notifications.iter().filter(is_page).count()
     }
 
-    /// Returns the incidents that a search lists.
+    /// Returns the incidents that match `query`.
     pub(super) async fn incidents(&self, query: &[(&str, &str)]) -> Vec<Value> {
         let page = self
             .get("/incidents", &[query, &[("limit", "1000")]].concat())
@@ -163,21 +164,19 @@ impl Scenario {
         items(&page["incidents"]).to_vec()
     }
 
-    /// Returns the only incident that has an alert with this condition.
+    /// Returns the only incident with an alert that matches `condition`.
     pub(super) async fn incident(&self, condition: &str) -> Value {
         let mut incidents = self.incidents(&[("condition", condition)]).await;
         assert_eq!(incidents.len(), 1, "{condition}: {incidents:#?}");
         incidents.remove(0)
     }
 
-    /// Returns the page of an incident.
     pub(super) async fn details(&self, incident: &Value) -> Value {
         self.get(&format!("/incidents/{}", text(&incident["id"])), &[])
             .await
     }
 
-    /// Posts a decision about these incidents, at the revisions that they have in the response from
-    /// which they were taken.
+    /// Posts a decision for the incidents, using the revisions they had when they were fetched.
     pub(super) async fn try_decide(
         &self,
         incidents: &[Value],
@@ -190,11 +189,11 @@ impl Scenario {
         self.post("/incidents/decisions", decision).await
     }
 
-    /// Like [`Self::try_decide`], for a decision that must succeed. Returns the incidents after it.
+    /// Like [`Self::try_decide`], but asserts success and returns the updated incidents.
     pub(super) async fn decide(&self, incidents: &[Value], decision: Value) -> Vec<Value> {
-        let (status, decided) = self.try_decide(incidents, decision).await;
-        assert_eq!(status, StatusCode::OK, "{decided}");
-        items(&decided["incidents"]).to_vec()
+        let (status, response) = self.try_decide(incidents, decision).await;
+        assert_eq!(status, StatusCode::OK, "{response}");
+        items(&response["incidents"]).to_vec()
     }
 
     pub(super) async fn resolve(&self, incidents: &[Value], classification: &str) {
@@ -205,9 +204,9 @@ impl Scenario {
         .await;
     }
 
-    /// Makes further requests as an analyst with this scope.
+    /// Sends subsequent requests as an analyst with this scope.
     pub(super) fn use_scope(&mut self, scope: &str) {
-        let [_, (_, token)] = self.server.add_user_with(Access {
+        let [_, (_, token)] = self.server.add_user_with_access(Access {
             role: ClientRole::Analyst,
             scope: scope.into(),
         });
@@ -217,7 +216,7 @@ impl Scenario {
         )]
         .into_iter()
         .collect();
-        let tls = ClientTls::anonymous(&self.server.folder.path().join("ca.pem")).unwrap();
+        let tls = ClientTls::anonymous(&self.server.dir.path().join("ca.pem")).unwrap();
         self.client = Client::builder()
             .tls_backend_preconfigured(tls.web_config())
             .default_headers(headers)
@@ -238,7 +237,7 @@ impl Scenario {
     }
 
     pub(super) async fn get(&self, path: &str, query: &[(&str, &str)]) -> Value {
-        let (status, body) = answer(self.request(Method::GET, path, query)).await;
+        let (status, body) = fetch_json(self.request(Method::GET, path, query)).await;
         assert_eq!(
             status,
             StatusCode::OK,
@@ -254,10 +253,10 @@ impl Scenario {
     }
 
     pub(super) async fn post(&self, path: &str, body: Value) -> (StatusCode, Value) {
-        answer(self.request(Method::POST, path, &[]).json(&body)).await
+        fetch_json(self.request(Method::POST, path, &[]).json(&body)).await
     }
 
-    /// Returns all alerts that a search lists.
+    /// Returns all alerts that match `query`, following pagination.
     pub(super) async fn list_alerts(&self, query: &[(&str, &str)]) -> Vec<Value> {
         let (mut alerts, mut cursor) = (Vec::new(), Some(String::new()));
         while let Some(next) = cursor {
@@ -274,16 +273,15 @@ impl Scenario {
     }
 }
 
-/// Plays the part of the receiver [`PAGER`]: takes each due notification, adds it to
-/// `notifications`, and reports it as delivered.
+/// Simulates the [`PAGER`] receiver: appends each due notification to `notifications` and marks it
+/// as delivered.
 fn deliver(state: &mut State, notifications: &mut Vec<Notification>) {
     let at = state.now();
 
-    // A notification must be claimed before it is sent. The owner of the claim is an arbitrary
-    // leader.
+    // A notification must be claimed before it is sent. The owner is arbitrary.
     let owner = Owner {
         term: 1,
-        node: 1,
+        member_id: 1,
         run: 1,
     };
 
@@ -297,7 +295,7 @@ fn deliver(state: &mut State, notifications: &mut Vec<Notification>) {
         });
         notifications.push(state.notification(id).unwrap().unwrap());
 
-        // With a reference, even an empty one, the message counts as one that can be updated.
+        // Any reference, even an empty one, makes the message updatable.
         let result = AttemptResult::Delivered {
             reference: Some("".into()),
         };
@@ -322,7 +320,7 @@ pub(super) fn text(value: &Value) -> &str {
 }
 
 /// Returns the value at a JSON pointer in each item of a list.
-pub(super) fn each(list: &[Value], pointer: &str) -> Value {
+pub(super) fn pluck(list: &[Value], pointer: &str) -> Value {
     list.iter()
         .map(|item| item.pointer(pointer).unwrap().clone())
         .collect()

@@ -1,9 +1,9 @@
-//! `/actions/TOKEN`: the page behind the signed links in notifications. It needs no login, because
-//! the link is the permission. GET changes nothing, since mail and chat programs open links to
-//! check them.
+//! `/actions/TOKEN`: the landing page for signed links in notifications. No login is required,
+//! because the link itself grants permission. GET has no side effects, since email and chat clients
+//! fetch links to scan them.
 //!
-//! The page lists what the link will change, and its form posts that list back. So the confirmation
-//! does not reach what has arrived after the page was shown.
+//! The page lists what the link will change, and its form posts that list back. This keeps the
+//! confirmation from applying to anything that arrived after the page was loaded.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -31,7 +31,7 @@ use tiercel_state::{
 };
 use uuid::Uuid;
 
-use crate::resources::incidents::{self, DECIDED_MAX};
+use crate::resources::incidents::{self, TRIAGE_BATCH_MAX};
 use crate::resources::origin_silences;
 use crate::server::body::bounded_text;
 use crate::server::extract::{Path, RawBody};
@@ -41,13 +41,13 @@ use crate::{Api, ApiError};
 /// How long a link silences a rule.
 const SILENCE_DURATION: Duration = Duration::from_secs(2 * 3_600);
 
-/// Limit for the incidents that the page names. It counts the others.
-const NAMED_MAX: usize = 20;
+/// Maximum number of incidents listed on the page. The rest are summarized as a count.
+const LISTED_MAX: usize = 20;
 
 const PAGE: &str = include_str!("action.html");
 
-/// The content security policy of the page. It permits the page's style, and submitting the form to
-/// the same URL.
+/// The page's content security policy, which allows only its inline stylesheet and same-origin form
+/// submission.
 static POLICY: LazyLock<String> = LazyLock::new(|| {
     let style = PAGE
         .split("<style>")
@@ -65,47 +65,46 @@ static POLICY: LazyLock<String> = LazyLock::new(|| {
     )
 });
 
-/// The form of the page.
+/// The submitted confirmation form.
 #[derive(Debug, Deserialize)]
 struct Confirmation {
     #[serde(default)]
     note: String,
-    /// What the page has shown, as [`Target::seen`] writes it. A script that posts without it acts
-    /// on whatever is there.
+    /// Identifies what the page displayed; see [`Target::seen`]. If a script omits it, the action
+    /// applies to the current state.
     seen: Option<String>,
 }
 
-/// What a link would change now.
+/// The objects that a link currently applies to.
 enum Target {
-    /// The incidents to acknowledge, the most urgent first.
+    /// The incidents to acknowledge, most urgent first.
     Incidents(Vec<Arc<Incident>>),
-    /// The matchers of each silence to create.
+    /// The matchers for each silence to create.
     Silences(Vec<Matchers>),
 }
 
-/// Returns the routes of the page.
 pub(crate) fn routes() -> Router<Arc<Api>> {
     Router::new().route("/actions/{token}", get(show).post(apply))
 }
 
-/// Shows what the link does, and asks for a confirmation.
+/// Renders the confirmation page.
 async fn show(State(api): State<Arc<Api>>, Path(token): Path<String>) -> Response {
     let link = match verify(&api, &token) {
         Ok(link) => link,
         Err(error) => return page(StatusCode::FORBIDDEN, &error.to_string(), ""),
     };
 
-    match Target::of(&api, &link.action).await {
+    match Target::resolve(&api, &link.action).await {
         Ok(target) => page(StatusCode::OK, target.explanation(), &target.form()),
         Err(error) => page(
             error.status_code(),
-            &format!("Nothing can be changed: {error}."),
+            &format!("This action isn't available: {error}."),
             "",
         ),
     }
 }
 
-/// Applies the action of the link after the user has confirmed it.
+/// Handles the confirmation form.
 async fn apply(
     State(api): State<Arc<Api>>,
     Path(token): Path<String>,
@@ -118,7 +117,7 @@ async fn apply(
     let Ok(confirmation) = serde_urlencoded::from_bytes(&form) else {
         return page(
             StatusCode::BAD_REQUEST,
-            "Nothing was changed: the form is invalid.",
+            "No changes were made: the form is invalid.",
             "",
         );
     };
@@ -127,7 +126,7 @@ async fn apply(
         Ok(result) => page(StatusCode::OK, result, ""),
         Err(error) => {
             let status = error.status_code();
-            page(status, &format!("Nothing was changed: {error}."), "")
+            page(status, &format!("No changes were made: {error}."), "")
         }
     }
 }
@@ -138,7 +137,7 @@ fn verify(api: &Api, token: &str) -> Result<ActionLink, LinkError> {
     ActionLink::verify(token, &key.ok_or(LinkError::Invalid)?, api.view.now())
 }
 
-/// Carries out the action of a link, and returns the text for the page with the result.
+/// Performs the link's action and returns the message for the result page.
 async fn commit(
     api: &Api,
     link: &ActionLink,
@@ -151,7 +150,7 @@ async fn commit(
     );
 
     api.operations.catch_up().await?;
-    let target = Target::of(api, &link.action).await?;
+    let target = Target::resolve(api, &link.action).await?;
     let current = target.seen();
     let seen = confirmation.seen.unwrap_or_else(|| current.clone());
 
@@ -160,8 +159,8 @@ async fn commit(
         Target::Incidents(incidents) => {
             acknowledge(api, &author, incidents, &seen, note).await?;
             if seen != current {
-                result = "Done. Something has changed since you opened the page, and what is new \
-                          remains open. Open the link again to see it.";
+                result = "Done, but there have been changes since you opened this page. Anything new \
+                     is still open. Open the link again to review it.";
             }
         }
         Target::Silences(_) if seen != current => {
@@ -174,16 +173,16 @@ async fn commit(
         }
     }
 
-    tracing::info!(%author, action = target.button(), "link in a notification was used");
+    tracing::info!(%author, action = target.button_label(), "notification link used");
     Ok(result)
 }
 
-/// Acknowledges those of the link's incidents that the page has shown, at the revisions that it has
-/// shown. The form cannot add other incidents.
+/// Acknowledges the incidents that the page displayed, at the displayed revisions. The form can't
+/// add incidents that aren't in `allowed`.
 async fn acknowledge(
     api: &Api,
     author: &Author,
-    permitted: &[Arc<Incident>],
+    allowed: &[Arc<Incident>],
     seen: &str,
     note: Text,
 ) -> Result<(), ApiError> {
@@ -194,7 +193,7 @@ async fn acknowledge(
             Some((id.parse().ok()?, revision.parse().ok()?))
         })
         .collect();
-    let incidents: Vec<SeenIncident> = permitted
+    let incidents: Vec<SeenIncident> = allowed
         .iter()
         .filter_map(|incident| {
             Some(SeenIncident {
@@ -237,16 +236,16 @@ async fn silence(
 }
 
 impl Target {
-    /// Finds out what the action of a link would change now. Fails if that is nothing.
-    async fn of(api: &Api, action: &LinkAction) -> Result<Self, ApiError> {
-        let mut waiting = match action {
+    /// Resolves a link's action against the current state. Fails if there is nothing to change.
+    async fn resolve(api: &Api, action: &LinkAction) -> Result<Self, ApiError> {
+        let mut pending = match action {
             LinkAction::Silence {
                 rule,
                 hostname,
                 priority,
                 incident,
             } => {
-                let silences = silences(api, rule, hostname, *priority, *incident).await?;
+                let silences = silence_matchers(api, rule, hostname, *priority, *incident).await?;
                 return Ok(Self::Silences(silences));
             }
             LinkAction::Acknowledge { incidents } => incidents
@@ -263,33 +262,33 @@ impl Target {
                     && incident.first_at <= *until
             }),
         };
-        if waiting.is_empty() {
-            return Err(rejected("no incident of this message is open any more"));
+        if pending.is_empty() {
+            return Err(rejected("this notification's incidents are no longer open"));
         }
 
-        incidents::sort_by_urgency(&mut waiting);
-        waiting.truncate(DECIDED_MAX);
-        Ok(Self::Incidents(waiting))
+        incidents::sort_by_urgency(&mut pending);
+        pending.truncate(TRIAGE_BATCH_MAX);
+        Ok(Self::Incidents(pending))
     }
 
-    fn button(&self) -> &'static str {
+    fn button_label(&self) -> &'static str {
         match self {
             Self::Incidents(_) => "Acknowledge",
-            Self::Silences(_) => "Silence for 2 h",
+            Self::Silences(_) => "Silence for 2h",
         }
     }
 
     fn explanation(&self) -> &'static str {
         match self {
             Self::Incidents(_) => {
-                "Acknowledge: you are working on what is listed here. Its repetitions notify \
-                 nobody, but a new finding does."
+                "Acknowledge these incidents to show that you're working on them. Repeat alerts \
+                 won't send notifications, but new findings will."
             }
-            Self::Silences(_) => "Silence: for 2 hours, nobody is notified about these alerts.",
+            Self::Silences(_) => "Silence notifications for these alerts for 2 hours.",
         }
     }
 
-    /// Returns the HTML with the list of what will be changed, and the form that confirms it.
+    /// Renders the list of changes and the confirmation form as HTML.
     fn form(&self) -> String {
         let lines = match self {
             Self::Incidents(incidents) => describe_incidents(incidents),
@@ -306,19 +305,19 @@ impl Target {
              <label>Your name or a comment <input name=\"note\" maxlength=\"200\"></label>\
              <button>{}</button></form>",
             self.seen(),
-            self.button()
+            self.button_label()
         )
     }
 
-    /// Returns a text that identifies what the page shows: each incident as `ID@REVISION`, or a
-    /// hash of the matchers. The text needs no escapes in HTML.
+    /// Returns an HTML-safe string that identifies the page's contents: either `ID@REVISION` for
+    /// each incident, or a hash of the matchers.
     fn seen(&self) -> String {
         match self {
             Self::Incidents(incidents) => {
-                let texts = incidents
+                let entries = incidents
                     .iter()
                     .map(|incident| format!("{}@{}", incident.id, incident.revision));
-                Vec::from_iter(texts).join(",")
+                Vec::from_iter(entries).join(",")
             }
             Self::Silences(silences) => {
                 let text: String = silences
@@ -331,10 +330,10 @@ impl Target {
     }
 }
 
-/// Returns the matchers of the silences for a rule on a host, or on all hosts if `hostname` is
-/// empty. With an incident, the silences are also limited to its origin. `priority` is that of the
-/// link's message.
-async fn silences(
+/// Returns one matcher set per silence needed for `rule` on `hostname`, or on all hosts if
+/// `hostname` is empty. If `incident` is set, the silences are also limited to its origin.
+/// `priority` is the notification's priority.
+async fn silence_matchers(
     api: &Api,
     rule: &str,
     hostname: &str,
@@ -342,10 +341,10 @@ async fn silences(
     incident: Option<AlertId>,
 ) -> Result<Vec<Matchers>, ApiError> {
     let equals = |field, value| {
-        Matcher::of_parts(field, "=", value)
-            .map_err(|error| ApiError::parameter(field, error, "a valid matcher"))
+        Matcher::from_parts(field, "=", value)
+            .map_err(|error| ApiError::parameter(field, error, "use a valid matcher"))
     };
-    let on_host = if hostname.is_empty() {
+    let host_matcher = if hostname.is_empty() {
         None
     } else {
         Some(equals("hostname", hostname)?)
@@ -354,47 +353,47 @@ async fn silences(
     let mut silences = match incident {
         None => vec![vec![equals("rule", rule)?]],
         Some(id) => {
-            // Only alerts like those of the message count. Otherwise another sender of a workload
-            // could widen the silence, for example to a further Kubernetes user.
-            let mut like_message = vec![equals("rule", rule)?, origin_silences::noticed(priority)];
-            like_message.extend(on_host.clone());
-            origin_matchers(api, id, &like_message).await?
+            // Consider only alerts that match the notification. Otherwise, another sender in the
+            // same workload could widen the silence, for example to an additional Kubernetes user.
+            let mut selection = vec![
+                equals("rule", rule)?,
+                origin_silences::visible_priority_matcher(priority),
+            ];
+            selection.extend(host_matcher.clone());
+            origin_matchers(api, id, &selection).await?
         }
     };
     for matchers in &mut silences {
-        matchers.extend(on_host.clone());
+        matchers.extend(host_matcher.clone());
     }
     Ok(silences.into_iter().map(Matchers::new).collect())
 }
 
-/// Returns the matchers of the silences for the selected alerts of an incident, on any host.
+/// Returns the matcher sets that silence an incident's selected alerts on any host.
 async fn origin_matchers(
     api: &Api,
     id: AlertId,
     selection: &[Matcher],
 ) -> Result<Vec<Vec<Matcher>>, ApiError> {
     let incident = incidents::get(api, id).ok_or_else(|| incidents::not_found(id))?;
-    let selected = Filter {
+    let filter = Filter {
         conditions: query::conditions(selection)?,
         ..Filter::default()
     };
 
-    origin_silences::cover(api, &incident, selected).await
+    origin_silences::cover(api, &incident, filter).await
 }
 
-/// Returns one line for each of the first incidents, with its origin and its rules.
+/// Returns a line with the origin and rules of each incident, up to [`LISTED_MAX`].
 fn describe_incidents(incidents: &[Arc<Incident>]) -> Vec<String> {
     let mut lines = Vec::new();
-    for incident in incidents.iter().take(NAMED_MAX) {
+    for incident in incidents.iter().take(LISTED_MAX) {
         let rules: Vec<&str> = incident.rules.iter().map(|rule| &*rule.name).collect();
         lines.push(format!("{}: {}", incident.origin, rules.join(", ")));
     }
 
-    if incidents.len() > NAMED_MAX {
-        lines.push(format!(
-            "and {} less urgent incidents",
-            incidents.len() - NAMED_MAX
-        ));
+    if incidents.len() > LISTED_MAX {
+        lines.push(format!("and {} more", incidents.len() - LISTED_MAX));
     }
     lines
 }
@@ -402,13 +401,13 @@ fn describe_incidents(incidents: &[Arc<Incident>]) -> Vec<String> {
 fn rejected(message: &str) -> ApiError {
     ApiError::Rejected {
         message: message.to_owned(),
-        hint: "the web UI shows the incidents".to_owned(),
+        hint: "view the incidents in the web UI".to_owned(),
     }
 }
 
 fn page(status: StatusCode, text: &str, form: &str) -> Response {
-    // `text` and `form` contain texts from alerts, which could include a placeholder such as
-    // `{content}`. So both are inserted into the page by a single replacement.
+    // Use a single replacement, because `text` and `form` include alert data that could itself
+    // contain a placeholder such as `{content}`.
     let content = format!("<p>{}</p>\n{form}", escape_html(text));
     let body = PAGE.replace("{content}", &content);
     let policy = [(CONTENT_SECURITY_POLICY, POLICY.as_str())];

@@ -1,4 +1,4 @@
-//! `/api/v1/activity/search`: searches the journals of the agents, which stay on their nodes.
+//! `/api/v1/activity/search`: searches the agents' journals, which are stored on their nodes.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -12,69 +12,75 @@ use tiercel_rest as rest;
 use tiercel_state::{Change, UnixMillis, UserAction};
 
 use crate::auth::Principal;
-use crate::resources::activity::{reason_for, refusal_of, time_text};
+use crate::resources::activity::{failure_reason, format_time, scope_error};
 use crate::resources::audit::apply_user_action;
 use crate::server::extract::Json;
 use crate::{Api, ApiError};
 
-/// How long the agents may take. Each searches for at most half of this time.
+/// How long to wait for the agents. Each agent spends at most half of this time searching.
 const TIMEOUT: Duration = Duration::from_secs(8);
 
-/// The permitted length of the text to search for. A shorter text would match almost every entry.
+/// The allowed length of the search string. Anything shorter would match almost every entry.
 const TEXT_BYTES: std::ops::RangeInclusive<usize> = 3..=512;
 
-/// Limits for the matches of one host, and for the matches of all hosts together. Even beyond the
-/// second limit, one match is listed for each host that has any.
-const MATCHES_OF_HOST_MAX: usize = 100;
+/// Maximum number of matches per host and in total. Every host with matches gets at least one
+/// listed, even if that exceeds the total.
+const MATCHES_PER_HOST_MAX: usize = 100;
 const MATCHES_MAX: usize = 2_000;
 
 const DAY_MS: u64 = 86_400_000;
 
-/// Searches the journals of all agents for a text, and adds the search to the audit log.
+/// Searches all agents' journals for a string and records the search in the audit log.
 pub(crate) async fn search(
     State(api): State<Arc<Api>>,
     principal: Principal,
-    Json(new): Json<rest::NewActivitySearch>,
+    Json(body): Json<rest::NewActivitySearch>,
 ) -> Result<Json<rest::ActivitySearch>, ApiError> {
-    let text = new.text.trim();
+    let text = body.text.trim();
     if !TEXT_BYTES.contains(&text.len()) {
-        let expected = format!("{} to {} bytes", TEXT_BYTES.start(), TEXT_BYTES.end());
-        let reason = format!("has {} bytes", text.len());
-        return Err(ApiError::parameter("text", reason, expected));
+        let length_hint = format!("use {} to {} bytes", TEXT_BYTES.start(), TEXT_BYTES.end());
+        let reason = format!("invalid length ({} bytes)", text.len());
+        return Err(ApiError::parameter("text", reason, length_hint));
     }
     let scope = principal.scope()?;
-    if let Some(reason) = refusal_of(scope.as_ref()) {
+    if let Some(reason) = scope_error(scope.as_ref()) {
         return Err(ApiError::Forbidden {
             message: format!("you cannot search activity: {reason}"),
-            hint: "ask an admin for a scope that tests hostname, k8s.ns.name, k8s.pod.name or origin.*"
+            hint: "ask an admin for a scope that uses only hostname, k8s.ns.name, k8s.pod.name, \
+                 origin.kind, origin.name or origin.user"
                 .to_owned(),
         });
     }
 
-    // Journals say what people did, so no search runs without its entry in the audit log.
-    let shown = Redactor::default().mask(text);
-    let change = Change::new("search activity", shown.as_deref().unwrap_or(text), "", "");
+    // Journals reveal what people did, so commit the audit log entry before searching.
+    let redacted = Redactor::default().mask(text);
+    let change = Change::new(
+        "search activity",
+        redacted.as_deref().unwrap_or(text),
+        "",
+        "",
+    );
     apply_user_action(&api, &principal, UserAction::Record(change)).await?;
 
     let mut search = Search::new(&api, scope);
     let agents = search.agents();
     let request = agent_request::Kind::SearchJournal(v1::SearchJournal { text: text.into() });
-    let mut answers = api.agents.ask(agents.clone(), request, TIMEOUT).await;
+    let mut responses = api.agents.query(agents.clone(), request, TIMEOUT).await;
     for agent in agents {
-        let answer = answers.remove(&agent);
-        search.add(agent, answer);
+        let response = responses.remove(&agent);
+        search.add(agent, response);
     }
     Ok(Json(search.finish()))
 }
 
-/// Collects the answers of the agents, as far as the user may see them.
+/// Collects the agents' responses, filtered by the user's scope.
 struct Search<'a> {
     api: &'a Api,
     now: UnixMillis,
     scope: Option<SearchCondition>,
-    /// Whether the user may know which hosts there are. With a scope that selects namespaces or
-    /// origins, the user learns only of the hosts that have a match in that scope.
-    knows_hosts: bool,
+    /// False if the scope selects namespaces or origins. The user then sees only the hosts that
+    /// have a match within the scope.
+    can_list_hosts: bool,
     /// How far back each listed host was searched.
     searched_since: Vec<UnixMillis>,
     result: rest::ActivitySearch,
@@ -83,45 +89,47 @@ struct Search<'a> {
 impl<'a> Search<'a> {
     fn new(api: &'a Api, scope: Option<SearchCondition>) -> Self {
         let mut fields = scope.iter().flat_map(SearchCondition::fields);
-        let knows_hosts = fields.all(|field| field.name() == "hostname");
+        let can_list_hosts = fields.all(|field| field.name() == "hostname");
         Self {
             api,
             now: api.view.now(),
-            knows_hosts,
+            can_list_hosts,
             scope,
             searched_since: Vec::new(),
             result: rest::ActivitySearch {
-                // A user who may not know which hosts exist must not learn whether all of them were
-                // searched either. For that user the result is never complete.
-                complete: knows_hosts,
+                // Don't reveal whether every host was searched to a user who can't list hosts.
+                // Their results are always marked incomplete.
+                complete: can_list_hosts,
                 ..rest::ActivitySearch::default()
             },
         }
     }
 
-    fn may_see(&self, agent: &str, origin: &OriginFields) -> bool {
+    fn is_visible(&self, agent: &str, origin: &OriginFields) -> bool {
         let scope = self.scope.as_ref();
-        scope.is_none_or(|scope| scope.holds(&origin.to_alert(agent)))
+        scope.is_none_or(|scope| scope.matches_alert(&origin.to_alert(agent)))
     }
 
-    /// Returns the listed agents that may have something in the scope, sorted by name.
+    /// Returns the agents that could have in-scope activity, sorted by name.
     fn agents(&self) -> Vec<String> {
         let mut agents = Vec::new();
         self.api.view.read(&mut |state| {
             agents.extend(state.agents().iter().map(|(name, _)| name.to_string()));
         });
 
-        agents.retain(|agent| !self.knows_hosts || self.may_see(agent, &OriginFields::default()));
+        agents.retain(|agent| {
+            !self.can_list_hosts || self.is_visible(agent, &OriginFields::default())
+        });
         agents.sort_unstable();
         agents
     }
 
-    fn add(&mut self, agent: String, answer: Option<agent_response::Kind>) {
-        let Some(agent_response::Kind::JournalMatches(found)) = answer else {
+    fn add(&mut self, agent: String, response: Option<agent_response::Kind>) {
+        let Some(agent_response::Kind::JournalMatches(found)) = response else {
             self.result.complete = false;
-            if self.knows_hosts {
+            if self.can_list_hosts {
                 self.result.missing.push(rest::MissingHost {
-                    reason: reason_for(self.api, &agent, answer),
+                    reason: failure_reason(self.api, &agent, response),
                     hostname: agent,
                 });
             }
@@ -132,28 +140,28 @@ impl<'a> Search<'a> {
             found
                 .origins
                 .iter()
-                .filter_map(|it| self.describe(&agent, it)),
+                .filter_map(|origin| self.describe(&agent, origin)),
         );
-        let room = MATCHES_MAX.saturating_sub(self.result.matches.len());
-        let kept = room.clamp(1, MATCHES_OF_HOST_MAX);
-        let has_more = found.has_more_origins || matches.len() > kept;
-        matches.truncate(kept);
+        let remaining = MATCHES_MAX.saturating_sub(self.result.matches.len());
+        let limit = remaining.clamp(1, MATCHES_PER_HOST_MAX);
+        let has_more = found.has_more_origins || matches.len() > limit;
+        matches.truncate(limit);
 
         self.result.complete &= !has_more && !found.truncated;
-        if matches.is_empty() && !self.knows_hosts {
+        if matches.is_empty() && !self.can_list_hosts {
             return;
         }
 
         let warnings = [
-            (found.truncated, "its search has run out of time"),
+            (found.truncated, "its search timed out"),
             (found.has_gaps, "its journal has gaps"),
             (
                 found.has_unhashed_files,
                 "some of its programs were not hashed",
             ),
             (
-                has_more && self.knows_hosts,
-                "it has more matches than are listed",
+                has_more && self.can_list_hosts,
+                "only some of its matches are shown",
             ),
         ];
         let warnings = warnings.into_iter().filter(|(applies, _)| *applies);
@@ -170,21 +178,21 @@ impl<'a> Search<'a> {
         });
     }
 
-    /// Converts an agent's matches in one origin for the response. Returns `None` if the origin is
-    /// outside of the user's scope, or if the agent has not sent the origin or its latest entry.
+    /// Converts an agent's matches for one origin to their REST form. Returns `None` if the origin
+    /// is outside the user's scope, or if the agent omitted the origin or its latest entry.
     fn describe(&self, agent: &str, matches: &v1::OriginMatches) -> Option<rest::ActivityMatch> {
         let origin = matches
             .origin
             .as_ref()
-            .filter(|it| self.may_see(agent, it))?;
+            .filter(|origin| self.is_visible(agent, origin))?;
         let latest = matches.latest.as_ref()?;
 
-        // The entry's target, script or executable is appended, unless the command line contains
-        // it. A command line lacks the path of its program, and a user who searches for a hash
-        // needs that path.
+        // Append the entry's target, script or executable, unless it is already in the command
+        // line. The command line doesn't include the program's path, which a user searching for a
+        // hash needs.
         let details = [&latest.target, &latest.script, &latest.exe_path];
-        let detail = details.into_iter().find(|it| !it.is_empty());
-        let activity = match detail.filter(|it| !latest.command_line.contains(*it)) {
+        let detail = details.into_iter().find(|detail| !detail.is_empty());
+        let activity = match detail.filter(|detail| !latest.command_line.contains(*detail)) {
             Some(detail) => format!("{} → {detail}", latest.command_line),
             None => latest.command_line.clone(),
         };
@@ -197,8 +205,8 @@ impl<'a> Search<'a> {
                 .origin
                 .describe(),
             entries: matches.entries,
-            first_seen: time_text(matches.first_unix_micros),
-            last_seen: time_text(latest.time_unix_micros),
+            first_seen: format_time(matches.first_unix_micros),
+            last_seen: format_time(latest.time_unix_micros),
             user: latest.user.clone(),
             activity,
         })
@@ -213,17 +221,15 @@ impl<'a> Search<'a> {
 
     fn summary(&self) -> String {
         let result = &self.result;
-        let hosts = BTreeSet::from_iter(result.matches.iter().map(|it| &it.hostname));
+        let hosts = BTreeSet::from_iter(result.matches.iter().map(|hit| &hit.hostname));
         let found = match hosts.len() {
             0 => "not found".to_owned(),
             1 => "on 1 host".to_owned(),
             count => format!("on {count} hosts"),
         };
 
-        if !self.knows_hosts {
-            return format!(
-                "{found} in your scope; which other hosts were searched is outside of it"
-            );
+        if !self.can_list_hosts {
+            return format!("{found} in your scope; other searched hosts are not shown");
         }
 
         let searched = result.searched.len();
@@ -231,22 +237,23 @@ impl<'a> Search<'a> {
             "{found}; {searched} of {} searched",
             searched + result.missing.len()
         );
-        if let Some((&oldest, &youngest)) = self
+        if let Some((&oldest, &newest)) = self
             .searched_since
             .iter()
             .min()
             .zip(self.searched_since.iter().max())
         {
-            summary += &format!(", back to {}", self.date(youngest));
-            if youngest.since_ms(oldest) > DAY_MS {
-                summary += &format!(" on all and to {} on some", self.date(oldest));
+            summary += &format!(", back to {}", self.format_date(newest));
+            if newest.since_ms(oldest) > DAY_MS {
+                summary += &format!(" on all hosts and {} on some", self.format_date(oldest));
             }
         }
         summary
     }
 
-    /// Writes a time as `21 December`, with the time of day if it is within the last two days.
-    fn date(&self, time: UnixMillis) -> String {
+    /// Formats a timestamp as `21 December`, adding the time of day if it is within the last two
+    /// days.
+    fn format_date(&self, time: UnixMillis) -> String {
         let format = match self.now.since_ms(time) / DAY_MS {
             0..2 => "%-d %B, %H:%M UTC",
             2..300 => "%-d %B",

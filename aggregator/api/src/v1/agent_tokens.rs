@@ -1,4 +1,4 @@
-//! `/api/v1/agent-tokens`, and how a host joins as an agent with such a token.
+//! `/api/v1/agent-tokens`: join tokens and agent enrollment.
 
 use std::num::NonZeroU32;
 use std::sync::Arc;
@@ -20,9 +20,9 @@ use crate::server::extract::{Json, Path, UrlQuery};
 use crate::server::query;
 use crate::{AgentCa, Api, ApiError, IssueError, IssueTimes, Kubernetes};
 
-/// Default and limit for the lifetime of a token.
-const VALID_DEFAULT: Duration = Duration::from_hours(24);
-const VALID_MAX: Duration = Duration::from_hours(366 * 24);
+/// Default and maximum token lifetime.
+const LIFETIME_DEFAULT: Duration = Duration::from_hours(24);
+const LIFETIME_MAX: Duration = Duration::from_hours(366 * 24);
 
 /// Lists valid tokens.
 pub(crate) async fn list(
@@ -45,7 +45,7 @@ pub(crate) async fn list(
     Ok(Json(rest::AgentTokens { tokens }))
 }
 
-/// Creates a token with which hosts join as agents.
+/// Creates a join token for enrolling agents.
 pub(crate) async fn create(
     State(api): State<Arc<Api>>,
     principal: Principal,
@@ -53,18 +53,18 @@ pub(crate) async fn create(
 ) -> Result<Json<rest::TokenAdded>, ApiError> {
     let ca = api.agent_ca.as_ref().ok_or_else(no_ca)?;
 
-    let hint = "a time such as 1h or 30days, at most a year";
+    let hint = "use a duration of up to a year, such as 1h or 30days";
     let lifetime = query::parse_duration(
         "expires_in",
         expires_in.as_deref(),
-        VALID_DEFAULT,
-        VALID_MAX,
+        LIFETIME_DEFAULT,
+        LIFETIME_MAX,
         hint,
     )?;
     let expires_at = api.view.now().plus(lifetime);
 
-    // The cluster stores only the hash of the secret. The user gets a token that has the secret and
-    // the certificate of the CA.
+    // The cluster stores only the secret's hash. The returned token contains the secret and the CA
+    // certificate.
     let id = format!("{:08x}", rand::random::<u32>());
     let (rest::Secret(secret), hash) = new_secret(&id);
     let token = ca.token(&secret).map_err(|error| {
@@ -91,7 +91,7 @@ pub(crate) async fn create(
     }))
 }
 
-/// Revokes a token. Agents that have joined with it are not affected.
+/// Revokes a token. Agents that already enrolled with it aren't affected.
 pub(crate) async fn revoke(
     State(api): State<Arc<Api>>,
     principal: Principal,
@@ -102,7 +102,7 @@ pub(crate) async fn revoke(
     Ok(Json(rest::Empty {}))
 }
 
-/// Admits a host with a token as an agent, and issues its certificate.
+/// Enrolls a host as an agent and issues its certificate.
 pub(crate) async fn join(
     State(api): State<Arc<Api>>,
     Json(body): Json<rest::NewAgent>,
@@ -114,15 +114,15 @@ pub(crate) async fn join(
     } = body;
     let ca = api.agent_ca.as_ref().ok_or_else(no_ca)?;
 
-    // `action` records the use of the token. It is committed only after the certificate was issued,
-    // so a request that fails before then does not use the token up.
-    let Admission {
-        proof,
+    // `action` consumes the token. Commit it only after issuing the certificate, so that a failed
+    // request doesn't use up the token.
+    let Enrollment {
+        credential,
         author,
         action,
     } = check_token(&api, ca, &token, &name).await?;
     let times = IssueTimes {
-        barred_at: check_name(&api, &name, &proof)?,
+        invalidated_at: check_name(&api, &name, &credential)?,
         cluster: api.view.now(),
         wall: api.view.wall_time(),
     };
@@ -132,13 +132,14 @@ pub(crate) async fn join(
         .map_err(|error| match error {
             IssueError::Request(error) => ApiError::InvalidParameter {
                 message: error.to_string(),
-                hint: "the `join` command of the agent sends a valid request".to_owned(),
+                hint: "use `tiercel-agent join` to send a valid request".to_owned(),
             },
             IssueError::Unusable(error) => {
                 tracing::error!(%error, "failed to issue a certificate to an agent");
                 ApiError::Unavailable {
                     message:
-                        "this member cannot use `agent_ca`; `tiercelctl cluster doctor` shows why"
+                        "this member cannot use `agent_ca`; run `tiercelctl cluster doctor` for \
+                         details"
                             .to_owned(),
                 }
             }
@@ -159,51 +160,54 @@ pub(crate) async fn join(
     }))
 }
 
-/// The author in the audit log when an agent joins with its pod's token.
-const KUBERNETES: &str = "agent_ca.kubernetes";
+/// The author recorded in the audit log when an agent enrolls with its pod's token.
+const KUBERNETES_AUTHOR: &str = "agent_ca.kubernetes";
 
-/// What a host has shown in order to join.
-enum Proof {
+/// The credential that a host presented to enroll.
+enum Credential {
     /// A join token with this hash.
     Token(SecretHash),
-    /// The token of a pod on a Kubernetes node that was added to its cluster at this time.
+    /// A token from a pod on a Kubernetes node that was created at this time.
     Node { created_at: UnixMillis },
 }
 
-impl Proof {
-    /// Whether the proof is known to be newer than a revocation, and so cannot have been stolen
-    /// together with the key. A compromised node gets fresh tokens for its pods at any time, so the
-    /// node itself has to be newer.
+impl Credential {
+    /// Returns whether the credential is known to postdate the revocation, which means it can't
+    /// have been stolen along with the revoked agent's key. A compromised node can always get fresh
+    /// pod tokens, so the node itself must be newer.
     fn is_newer_than(&self, revocation: &Revocation) -> bool {
         match self {
-            Self::Token(hash) => revocation.admits(hash),
+            Self::Token(hash) => revocation.allows_token(hash),
             Self::Node { created_at } => *created_at > revocation.at,
         }
     }
 }
 
-/// A valid token, and the action that admits the agent with it.
-struct Admission {
-    proof: Proof,
+/// A verified credential and the action that enrolls the agent.
+struct Enrollment {
+    credential: Credential,
     author: Author,
     action: UserAction,
 }
 
-/// Fails if a host must not join under this name, because an agent with the name is revoked or
-/// connected. Names that people take for the same host count as the same name: the revoked agent
-/// `thief` must not join again as `thief.example.org`. Returns the time at which exactly this name
-/// was last revoked or removed.
-fn check_name(api: &Api, name: &str, proof: &Proof) -> Result<Option<UnixMillis>, ApiError> {
-    let mut barred_at = None;
+/// Rejects a name that belongs to a revoked or connected agent. Names that appear to refer to the
+/// same host are treated as equal, so the revoked agent `thief` can't rejoin as
+/// `thief.example.org`. Returns when this exact name was last revoked or removed.
+fn check_name(
+    api: &Api,
+    name: &str,
+    credential: &Credential,
+) -> Result<Option<UnixMillis>, ApiError> {
+    let mut invalidated_at = None;
     let mut revoked = None;
     let mut connected = None;
     api.view.read(&mut |state| {
-        barred_at = IssueTimes::barred_at(state, name);
+        invalidated_at = IssueTimes::invalidated_at(state, name);
         revoked = state
             .revocations()
             .iter()
             .filter(|((role, other), _)| *role == Role::Agent && is_same_host(name, other))
-            .find(|(_, revocation)| !proof.is_newer_than(revocation))
+            .find(|(_, revocation)| !credential.is_newer_than(revocation))
             .map(|((_, other), _)| other.clone());
         connected = state
             .agents()
@@ -215,49 +219,49 @@ fn check_name(api: &Api, name: &str, proof: &Proof) -> Result<Option<UnixMillis>
     });
 
     if let Some(revoked) = revoked {
-        let (what, hint) = match proof {
-            Proof::Token(_) => (
+        let (kind, hint) = match credential {
+            Credential::Token(_) => (
                 "token",
-                "`tiercelctl agents token create` creates a new one",
+                "run `tiercelctl agents token create` to get a new token",
             ),
-            Proof::Node { .. } => ("node", "delete the node in Kubernetes, and install it anew"),
+            Credential::Node { .. } => ("node", "delete the node from Kubernetes and reinstall it"),
         };
         return Err(ApiError::Forbidden {
             message: format!(
-                "agent {revoked} is revoked, and this {what} is not known to be newer than that"
+                "agent {revoked} was revoked, and this {kind} may predate the revocation"
             ),
             hint: hint.to_owned(),
         });
     }
 
-    // Whoever has a token must not be able to replace a running agent unnoticed.
+    // A token holder must not be able to silently replace a running agent.
     if let Some(connected) = connected {
         let hint = "stop the agent and wait until `tiercelctl agents list` shows it as stopped or \
                     offline";
         return Err(ApiError::Rejected {
-            message: format!("agent {connected} is connected"),
+            message: format!("agent {connected} is already connected"),
             hint: hint.to_owned(),
         });
     }
-    Ok(barred_at)
+    Ok(invalidated_at)
 }
 
-/// Verifies a token. Afterwards this node has applied all revocations.
+/// Verifies a token. On success, this member is also up to date with all revocations.
 async fn check_token(
     api: &Api,
     ca: &AgentCa,
     token: &str,
     agent: &str,
-) -> Result<Admission, ApiError> {
-    // Anybody can send unknown tokens, so only a few such requests may wait for the leader or for
-    // Kubernetes at the same time.
+) -> Result<Enrollment, ApiError> {
+    // Anyone can send a bogus token, so limit how many requests can wait on the leader or
+    // Kubernetes concurrently.
     let _permit = api.auth.lookups.acquire().await.ok();
     if let Some(kubernetes) = ca.kubernetes().filter(|_| is_service_account_token(token)) {
-        let proof = check_node(kubernetes, token, agent).await?;
+        let credential = check_node(kubernetes, token, agent).await?;
         api.operations.catch_up().await?;
-        return Ok(Admission {
-            proof,
-            author: Author::new(AuthorKind::Token, KUBERNETES),
+        return Ok(Enrollment {
+            credential,
+            author: Author::new(AuthorKind::Token, KUBERNETES_AUTHOR),
             action: UserAction::Record(Change::new(Change::JOIN_AGENT, agent, "", "")),
         });
     }
@@ -267,7 +271,7 @@ async fn check_token(
         ensure_preloaded(api).await?;
     }
 
-    // The token may have been created through another member a moment ago.
+    // The token may have just been created on another member.
     api.operations.catch_up().await?;
     let now = api.view.now();
     let mut id = None;
@@ -279,11 +283,11 @@ async fn check_token(
     });
     let id = id.ok_or_else(|| ApiError::Forbidden {
         message: "unknown, used, revoked or expired agent token".to_owned(),
-        hint: "`tiercelctl agents token create` creates one".to_owned(),
+        hint: "run `tiercelctl agents token create` to get a new token".to_owned(),
     })?;
 
-    Ok(Admission {
-        proof: Proof::Token(hash),
+    Ok(Enrollment {
+        credential: Credential::Token(hash),
         author: Author::new(AuthorKind::Token, id),
         action: UserAction::ChangeAgentToken(AgentTokenChange::Use {
             hash,
@@ -292,23 +296,31 @@ async fn check_token(
     })
 }
 
-/// Verifies that a service account token is that of an agent's pod on the node with this name.
-async fn check_node(kubernetes: &Kubernetes, token: &str, name: &str) -> Result<Proof, ApiError> {
+/// Verifies that a service account token belongs to an agent pod on the named node.
+async fn check_node(
+    kubernetes: &Kubernetes,
+    token: &str,
+    name: &str,
+) -> Result<Credential, ApiError> {
     let unavailable = |error: anyhow::Error| {
         tracing::error!(
             error = format!("{error:#}"),
-            "failed to ask Kubernetes about a joining agent"
+            "failed to verify enrolling agent with Kubernetes"
         );
         ApiError::Unavailable {
-            message: "failed to ask Kubernetes; the log of the aggregator has the cause".to_owned(),
+            message: "failed to query Kubernetes; check the aggregator's log for details"
+                .to_owned(),
         }
     };
     let rejected = || ApiError::Forbidden {
-        message: format!("the token is not that of an agent's pod on the node {name}"),
-        hint: "the name of the agent must be that of its node".to_owned(),
+        message: format!("the token does not belong to an agent pod on node {name}"),
+        hint: "the agent name must match the node name".to_owned(),
     };
 
-    let node = kubernetes.node_of_token(token).await.map_err(unavailable)?;
+    let node = kubernetes
+        .node_for_token(token)
+        .await
+        .map_err(unavailable)?;
     if node.as_deref() != Some(name) {
         return Err(rejected());
     }
@@ -317,14 +329,14 @@ async fn check_node(kubernetes: &Kubernetes, token: &str, name: &str) -> Result<
         .node_created_at(name)
         .await
         .map_err(unavailable)?;
-    Ok(Proof::Node {
+    Ok(Credential::Node {
         created_at: created_at.ok_or_else(rejected)?,
     })
 }
 
 fn no_ca() -> ApiError {
     ApiError::NotFound {
-        message: "this aggregator issues no certificates to agents".to_owned(),
+        message: "this aggregator is not configured to issue agent certificates".to_owned(),
         hint: "set `agent_ca` in aggregator.yaml on all aggregators, or use \
                `tiercel-certs issue agent NAME`",
     }

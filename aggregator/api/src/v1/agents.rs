@@ -1,4 +1,4 @@
-//! `/api/v1/agents`: state of the agents, and how they differ from each other.
+//! `/api/v1/agents`: agent status and configuration drift.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -17,46 +17,45 @@ use crate::resources::to_rest;
 use crate::server::extract::{Json, Path, UrlQuery};
 use crate::{Api, ApiError};
 
-/// Query of the list.
+/// Query parameters for listing agents.
 #[derive(Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-pub(crate) struct Selection {
+pub(crate) struct ListQuery {
     /// Only agents in this state.
     #[schemars(extend("enum" = ["connected", "offline", "rejected", "stopped"]))]
     state: Option<String>,
-    /// Only agents whose name contains this text, ignoring case.
+    /// Only agents whose name contains this substring (case-insensitive).
     q: Option<String>,
-    /// Maximum number of agents.
+    /// Maximum number of agents to return.
     limit: Option<usize>,
-    /// `next_cursor` of the previous page.
+    /// The `next_cursor` value from the previous page.
     cursor: Option<String>,
 }
 
-/// The position of an agent in the list, which is sorted by these fields.
+/// An agent's position in the list. Also serves as the pagination cursor.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-struct Place<'a> {
+struct SortKey<'a> {
     state: AgentState,
-    /// Whether the agent needs no attention.
-    is_fine: bool,
+    is_healthy: bool,
     name: &'a str,
 }
 
 /// An agent in the list.
 struct Row<'a> {
-    place: Place<'a>,
+    sort_key: SortKey<'a>,
     agent: &'a Agent,
     differences: Vec<&'static str>,
 }
 
 impl<'a> Row<'a> {
     fn new(name: &'a str, agent: &'a Agent, differences: Vec<&'static str>) -> Self {
-        let is_fine = differences.is_empty()
+        let is_healthy = differences.is_empty()
             && agent.report.missing.is_empty()
             && agent.report.components.is_empty();
         Self {
-            place: Place {
+            sort_key: SortKey {
                 state: agent.state,
-                is_fine,
+                is_healthy,
                 name,
             },
             agent,
@@ -65,18 +64,18 @@ impl<'a> Row<'a> {
     }
 }
 
-fn cursor_text(place: Place<'_>) -> String {
-    let is_fine = u8::from(place.is_fine);
-    format!("{}.{is_fine}.{}", place.state.name(), place.name)
+fn format_cursor(key: SortKey<'_>) -> String {
+    let is_healthy = u8::from(key.is_healthy);
+    format!("{}.{is_healthy}.{}", key.state.name(), key.name)
 }
 
-fn parse_cursor(text: &str) -> Result<Place<'_>, ApiError> {
+fn parse_cursor(text: &str) -> Result<SortKey<'_>, ApiError> {
     let parse = || {
         let (state, rest) = text.split_once('.')?;
-        let (is_fine, name) = rest.split_once('.')?;
-        Some(Place {
+        let (is_healthy, name) = rest.split_once('.')?;
+        Some(SortKey {
             state: parse_state(state).ok()?,
-            is_fine: is_fine == "1",
+            is_healthy: is_healthy == "1",
             name,
         })
     };
@@ -84,26 +83,25 @@ fn parse_cursor(text: &str) -> Result<Place<'_>, ApiError> {
         ApiError::parameter(
             "cursor",
             format!("invalid cursor `{text}`"),
-            "next_cursor of the previous page",
+            "use the `next_cursor` field from the previous page",
         )
     })
 }
 
-/// Lists agents: offline ones first, then those that differ from the others, sorted by name.
+/// Lists agents. Offline agents and agents that need attention come first, and ties are sorted by
+/// name.
 pub(crate) async fn list(
     State(api): State<Arc<Api>>,
-    UrlQuery(selection): UrlQuery<Selection>,
+    UrlQuery(query): UrlQuery<ListQuery>,
 ) -> Result<Json<rest::Agents>, ApiError> {
-    let state = selection.state.as_deref().map(parse_state).transpose()?;
-    let after = selection.cursor.as_deref().map(parse_cursor).transpose()?;
-    let text = selection.q.as_deref().unwrap_or_default().to_lowercase();
-    let limit = selection.limit.unwrap_or(usize::MAX);
+    let state = query.state.as_deref().map(parse_state).transpose()?;
+    let after = query.cursor.as_deref().map(parse_cursor).transpose()?;
+    let text = query.q.as_deref().unwrap_or_default().to_lowercase();
+    let limit = query.limit.unwrap_or(usize::MAX);
 
-    let mut document = rest::Agents::default();
+    let mut response = rest::Agents::default();
     api.view.read(&mut |cluster| {
-        // `Majority` finds the agents whose rules or BPF programs differ from most comparable
-        // agents.
-        let majority = Majority::of(cluster);
+        let majority = Majority::new(cluster);
         let mut rows: Vec<_> = cluster
             .agents()
             .iter()
@@ -111,31 +109,29 @@ pub(crate) async fn list(
             .filter(|(name, _)| name.to_lowercase().contains(&text))
             .map(|(name, agent)| Row::new(name, agent, majority.differences(name, agent)))
             .collect();
-        document.total = rows.len();
+        response.total = rows.len();
 
-        // A row's `place` is its sort key. The cursor is the place of the last row of the previous
-        // page.
-        rows.retain(|row| after.is_none_or(|after| row.place > after));
-        rows.sort_by_key(|row| row.place);
+        rows.retain(|row| after.is_none_or(|after| row.sort_key > after));
+        rows.sort_by_key(|row| row.sort_key);
         if rows.len() > limit {
             rows.truncate(limit);
-            document.next_cursor = rows.last().map(|row| cursor_text(row.place));
+            response.next_cursor = rows.last().map(|row| format_cursor(row.sort_key));
         }
 
-        document.agents = rows
+        response.agents = rows
             .iter()
-            .map(|row| describe(cluster, row.place.name, row.agent, &row.differences))
+            .map(|row| describe(cluster, row.sort_key.name, row.agent, &row.differences))
             .collect();
-        document.counts = AgentState::ALL
+        response.counts = AgentState::ALL
             .map(|state| (state.name().to_owned(), count(cluster, state)))
             .into();
-        document.dropped = cluster
+        response.dropped = cluster
             .agents()
             .iter()
             .map(|(_, agent)| agent.report.dropped)
             .fold(0, u64::saturating_add);
     });
-    Ok(Json(document))
+    Ok(Json(response))
 }
 
 fn count(cluster: &tiercel_state::State, state: AgentState) -> usize {
@@ -150,19 +146,19 @@ pub(crate) async fn show(
     let mut found = None;
     api.view.read(&mut |cluster| {
         if let Some(agent) = cluster.agents().get(&name) {
-            let differences = Majority::of(cluster).differences(&name, agent);
+            let differences = Majority::new(cluster).differences(&name, agent);
             found = Some(describe(cluster, &name, agent, &differences));
         }
     });
 
-    let missing = || ApiError::NotFound {
+    let not_found = || ApiError::NotFound {
         message: format!("unknown agent {name}"),
-        hint: "`tiercelctl agents list` shows the names",
+        hint: "run `tiercelctl agents list` to see agent names",
     };
-    found.map(Json).ok_or_else(missing)
+    found.map(Json).ok_or_else(not_found)
 }
 
-/// Removes an agent, such as that of a decommissioned machine.
+/// Removes an agent, for example after its node is decommissioned.
 pub(crate) async fn remove(
     State(api): State<Arc<Api>>,
     principal: Principal,
@@ -185,13 +181,12 @@ fn parse_state(text: &str) -> Result<AgentState, ApiError> {
             ApiError::parameter(
                 "state",
                 format!("unknown state `{text}`"),
-                format!("one of {}", known.join(", ")),
+                format!("expected one of {}", known.join(", ")),
             )
         })
 }
 
-/// Converts an agent for a response. `differences` names the properties in which it differs from
-/// most other agents.
+/// Converts an agent to its REST representation.
 fn describe(
     cluster: &tiercel_state::State,
     name: &str,
@@ -212,8 +207,8 @@ fn describe(
         kernel: report.kernel.to_string(),
         boot_id: report.boot_id.to_string(),
         rules_sha256: report.rules_sha256.to_string(),
-        // Version 0 stands for the rules in the agent's own configuration.
-        rule_bundle: Some(cluster.rule_bundles().report_of(name).active)
+        // Version 0 means that the agent uses its locally configured rules.
+        rule_bundle: Some(cluster.rule_bundles().agent_report(name).active)
             .filter(|version| *version > 0),
         bpf_programs_sha256: report.bpf_programs_sha256.to_string(),
         missing_hooks: report.missing.iter().map(ToString::to_string).collect(),
@@ -239,19 +234,19 @@ fn describe(
     }
 }
 
-/// Finds agents whose rules or BPF programs differ from those of comparable agents, by counting the
-/// checksums of all connected agents.
+/// Tallies the checksums of connected agents to find outliers: agents whose rules or BPF programs
+/// differ from their peers'.
 struct Majority<'a> {
     cluster: &'a tiercel_state::State,
-    /// The checksums of the rules, grouped by the version of the assigned rule bundle.
+    /// Rule checksums, grouped by assigned bundle version.
     rules: Votes<u64, &'a Text>,
-    /// The checksums of the BPF programs, grouped by agent version, kernel and rules. These three
-    /// decide which programs an agent loads.
+    /// BPF program checksums, grouped by agent version, kernel and rules, which together determine
+    /// the programs that an agent loads.
     programs: Votes<[&'a Text; 3], &'a Text>,
 }
 
 impl<'a> Majority<'a> {
-    fn of(cluster: &'a tiercel_state::State) -> Self {
+    fn new(cluster: &'a tiercel_state::State) -> Self {
         let mut majority = Self {
             cluster,
             rules: Votes::default(),
@@ -262,43 +257,43 @@ impl<'a> Majority<'a> {
             .iter()
             .filter(|(_, agent)| agent.state == AgentState::Connected && has_rules(agent))
         {
-            majority.rules.count(
-                cluster.rule_bundles().report_of(name).assigned,
+            majority.rules.add(
+                cluster.rule_bundles().agent_report(name).assigned,
                 &agent.report.rules_sha256,
             );
             majority
                 .programs
-                .count(build(agent), &agent.report.bpf_programs_sha256);
+                .add(program_group(agent), &agent.report.bpf_programs_sha256);
         }
         majority
     }
 
-    /// Returns in what the agent differs from most other agents: `rules`, `programs` or both.
+    /// Returns how the agent differs from most of its peers: `rules`, `programs` or both.
     fn differences(&self, name: &str, agent: &Agent) -> Vec<&'static str> {
         if !has_rules(agent) {
             return Vec::new();
         }
 
         let report = &agent.report;
-        let bundle = self.cluster.rule_bundles().report_of(name).assigned;
+        let bundle = self.cluster.rule_bundles().agent_report(name).assigned;
         let rules = self
             .rules
-            .is_odd(&bundle, &&report.rules_sha256)
+            .is_outlier(&bundle, &&report.rules_sha256)
             .then_some("rules");
         let programs = self
             .programs
-            .is_odd(&build(agent), &&report.bpf_programs_sha256)
+            .is_outlier(&program_group(agent), &&report.bpf_programs_sha256)
             .then_some("programs");
         rules.into_iter().chain(programs).collect()
     }
 }
 
-/// Returns whether the agent has reported its rules. Its first heartbeat can lack them.
+/// Returns whether the agent has reported its rules, which may be missing from its first heartbeat.
 fn has_rules(agent: &Agent) -> bool {
     !agent.report.rules_sha256.is_empty()
 }
 
-fn build(agent: &Agent) -> [&Text; 3] {
+fn program_group(agent: &Agent) -> [&Text; 3] {
     [
         &agent.report.version,
         &agent.report.kernel,
@@ -316,16 +311,16 @@ impl<G, V> Default for Votes<G, V> {
 }
 
 impl<G: Ord, V: Ord> Votes<G, V> {
-    fn count(&mut self, group: G, value: V) {
+    fn add(&mut self, group: G, value: V) {
         *self.0.entry(group).or_default().entry(value).or_default() += 1;
     }
 
     /// Returns whether another value is more frequent in the group.
-    fn is_odd(&self, group: &G, value: &V) -> bool {
+    fn is_outlier(&self, group: &G, value: &V) -> bool {
         let Some(values) = self.0.get(group) else {
             return false;
         };
-        let own = values.get(value).copied().unwrap_or(0);
-        values.values().any(|count| *count > own)
+        let value_count = values.get(value).copied().unwrap_or(0);
+        values.values().any(|count| *count > value_count)
     }
 }

@@ -1,4 +1,4 @@
-//! `/api/v1/alerts`: search in the history.
+//! `/api/v1/alerts`: alert history search.
 
 use std::sync::Arc;
 
@@ -10,19 +10,19 @@ use tiercel_history::Page;
 use tiercel_rest as rest;
 
 use crate::auth::Principal;
-use crate::resources::alerts::{alert_json, by_id, columns, columns_json};
+use crate::resources::alerts::{alert_json, by_id, columns_json, parse_columns};
 use crate::resources::search;
-use crate::server::endpoint::Text;
+use crate::server::endpoint::RawJson;
 use crate::server::extract::{Path, UrlQuery};
 use crate::server::query;
 use crate::{Api, ApiError};
 
-/// Selects what a list shows of each alert.
+/// Output options for the alert list.
 #[derive(Debug, Deserialize, JsonSchema)]
 pub(crate) struct ListQuery {
-    /// Names of keys and output fields, separated by commas. Default: all.
+    /// Comma-separated keys and output fields to return. Default: all.
     columns: Option<String>,
-    /// Whether the oldest alert is the first. Default: false.
+    /// Whether to return the oldest alerts first. Default: false.
     #[serde(default)]
     oldest_first: bool,
 }
@@ -33,7 +33,7 @@ pub(crate) async fn list(
     principal: Principal,
     UrlQuery(pairs): UrlQuery<Vec<(String, String)>>,
     UrlQuery(parameters): UrlQuery<ListQuery>,
-) -> Result<Text<rest::Alerts>, ApiError> {
+) -> Result<RawJson<rest::Alerts>, ApiError> {
     let warnings = query::warnings(&query::matchers(&pairs)?);
     let mut query = query::parse_page(
         pairs,
@@ -42,26 +42,32 @@ pub(crate) async fn list(
         principal.scope()?,
     )?;
     if parameters.oldest_first {
-        // In this order, the next page consists of the alerts after the cursor.
+        // In ascending order, the cursor is a lower bound.
         query.is_oldest_first = true;
         query.after = query.after.max(query.cursor.take());
     }
 
-    let columns = parameters.columns.and_then(|text| columns(&text));
+    let columns = parameters.columns.and_then(|text| parse_columns(&text));
     let page = search::run(&api, query, |history, query| history.query(query)).await?;
-    Ok(Text::new(page_json(&page, columns.as_deref(), &warnings)))
+    Ok(RawJson::new(page_json(
+        &page,
+        columns.as_deref(),
+        &warnings,
+    )))
 }
 
-/// Shows one alert.
+/// Returns an alert by ID.
 pub(crate) async fn show(
     State(api): State<Arc<Api>>,
     principal: Principal,
     Path(id): Path<String>,
-) -> Result<Text<rest::Alert>, ApiError> {
-    Ok(Text::new(alert_json(&by_id(&api, &principal, &id).await?)))
+) -> Result<RawJson<rest::Alert>, ApiError> {
+    Ok(RawJson::new(alert_json(
+        &by_id(&api, &principal, &id).await?,
+    )))
 }
 
-/// Writes the page as JSON by hand, so that the alerts remain as they are stored.
+/// Serializes the page by hand to pass the stored alerts through unchanged.
 fn page_json(page: &Page, columns: Option<&[String]>, warnings: &[String]) -> String {
     let alerts: Vec<String> = page
         .alerts

@@ -14,18 +14,18 @@ use crate::server::extract::{Json, UrlQuery};
 use crate::server::query;
 use crate::{Api, ApiError};
 
-/// Selects entries. Empty parameters are ignored, because forms send them.
+/// Audit log filters. Empty parameters are ignored because forms submit blank fields.
 #[derive(Debug, Deserialize, JsonSchema)]
 pub(crate) struct ListQuery {
-    /// Only changes by this author, also with tokens.
+    /// Only changes by this author, including changes made with their tokens.
     #[serde(default)]
     author: String,
-    /// Only changes since this time, or of this age.
+    /// Only changes since this time, given as a timestamp or a duration.
     #[serde(default)]
     since: String,
 }
 
-/// Lists the changes, the latest first.
+/// Lists audit log entries, newest first.
 pub(crate) async fn list(
     State(api): State<Arc<Api>>,
     UrlQuery(filter): UrlQuery<ListQuery>,
@@ -38,14 +38,14 @@ pub(crate) async fn list(
         .map(|text| query::parse_since(text, api.view.now()))
         .transpose()?
         .unwrap_or_default();
-    let is_wanted = |entry: &AuditEntry| {
-        let is_author = [&*entry.author.name, entry.author.person()].contains(&&*filter.author);
+    let matches_filter = |entry: &AuditEntry| {
+        let is_author = [&*entry.author.name, entry.author.username()].contains(&&*filter.author);
         entry.at >= since && (filter.author.is_empty() || is_author)
     };
 
     let mut log = rest::AuditLog::default();
     api.view.read(&mut |state| {
-        let entries = state.audit_log().filter(|entry| is_wanted(entry));
+        let entries = state.audit_log().filter(|entry| matches_filter(entry));
         log.entries.extend(entries.map(describe));
     });
     Ok(Json(log))

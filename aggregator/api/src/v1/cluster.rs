@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use axum::body::Bytes;
 use axum::extract::State;
-use tiercel_raft::{JoinToken, NodeId, Operation, OperationError};
+use tiercel_raft::{JoinToken, MemberId, Operation, OperationError};
 use tiercel_rest::{
     Addresses, ConfirmedTime, Force, MemberHealth, MemberKeys, MemberKeysRequest, NewMember,
     Replacement, Response, Snapshot, TimeConfirmation, TransferTarget,
@@ -33,53 +33,53 @@ pub(crate) async fn add(
         return Err(ApiError::parameter(
             "name",
             format!("invalid name `{name}`"),
-            "use the name in its certificate",
+            "use the name from the member's certificate",
         ));
     }
     check_addresses(&raft, &ingest)?;
     let keys = needs_keys.then(|| cluster_keys(&api)).transpose()?;
 
     let Json(mut response) =
-        operate(&principal, &api, Operation::Add { name, raft, ingest }).await?;
+        run_operation(&principal, &api, Operation::Add { name, raft, ingest }).await?;
     if let (Some(keys), Some(token)) = (keys, &mut response.token) {
         *token = keys
             .complete_token(token)
-            .map_err(|error| unreadable_keys(&error))?;
+            .map_err(|error| key_read_error(&error))?;
     }
     Ok(Json(response))
 }
 
-/// Hands the keys of both CAs to the host that has an open join token.
+/// Returns both CA keys to a host that presents an unused join token.
 pub(crate) async fn keys(
     State(api): State<Arc<Api>>,
     Json(request): Json<MemberKeysRequest>,
 ) -> Result<Json<MemberKeys>, ApiError> {
     let rejected = || ApiError::Forbidden {
         message: "unknown, used or expired join token".to_owned(),
-        hint: "`tiercelctl cluster add` creates one".to_owned(),
+        hint: "create a token with `tiercelctl cluster add`".to_owned(),
     };
     let token: JoinToken = request.token.0.parse().map_err(|_| rejected())?;
 
-    // Anybody can send unknown tokens, so only a few such requests may wait for the leader.
+    // Anyone can send a bogus token, so limit how many of these requests wait on the leader.
     let _permit = api.auth.lookups.acquire().await.ok();
     api.operations.catch_up().await?;
     let now = api.view.now();
-    let mut invited = None;
+    let mut joining_member = None;
     api.view.read(&mut |state| {
-        invited = state
+        joining_member = state
             .membership()
-            .invited(token.node, token.digest(), now)
+            .verify_token(token.member_id, token.digest(), now)
             .cloned();
     });
-    let member = invited.ok_or_else(rejected)?;
+    let member = joining_member.ok_or_else(rejected)?;
 
     let keys = cluster_keys(&api)?
         .read_for(&member)
-        .map_err(|error| unreadable_keys(&error))?;
+        .map_err(|error| key_read_error(&error))?;
 
-    // If the audit log cannot record the handover, the keys are not sent.
+    // Don't send the keys unless the request is recorded in the audit log.
     let author = Author::new(AuthorKind::Member, &*member.name);
-    let change = Change::new("fetch keys of the cluster", token.node, "", "");
+    let change = Change::new("fetch cluster keys", token.member_id, "", "");
     api.view
         .apply_user_action(author, UserAction::Record(change))
         .await??;
@@ -91,20 +91,21 @@ fn cluster_keys(api: &Api) -> Result<&ClusterKeys, ApiError> {
         .as_deref()
         .ok_or_else(|| ApiError::Rejected {
             message:
-                "this member cannot set up a host, because it lacks `tls.ca_key_file` or `agent_ca`"
+                "this member cannot set up a new host because `tls.ca_key_file` or `agent_ca` is \
+                 not configured"
                     .to_owned(),
-            hint: "issue a certificate for the new node, and add it with --raft and --ingest"
+            hint: "issue a certificate for the new member and add it with --raft and --ingest"
                 .to_owned(),
         })
 }
 
-fn unreadable_keys(error: &anyhow::Error) -> ApiError {
+fn key_read_error(error: &anyhow::Error) -> ApiError {
     tracing::error!(
         error = format!("{error:#}"),
         "failed to read the keys for a new member"
     );
     ApiError::Internal {
-        message: "failed to read the keys of the cluster",
+        message: "failed to read the cluster keys",
     }
 }
 
@@ -114,7 +115,7 @@ fn check_addresses(raft: &str, ingest: &str) -> Result<(), ApiError> {
             ApiError::parameter(
                 key,
                 error.to_string(),
-                "use the address at which other nodes reach it",
+                "use an address that other hosts can reach",
             )
         })?;
     }
@@ -124,50 +125,66 @@ fn check_addresses(raft: &str, ingest: &str) -> Result<(), ApiError> {
 pub(crate) async fn remove(
     principal: Principal,
     State(api): State<Arc<Api>>,
-    Path(node): Path<NodeId>,
+    Path(member): Path<MemberId>,
     UrlQuery(query): UrlQuery<Force>,
 ) -> Result<Json<Response>, ApiError> {
     let force = query.force;
-    operate(&principal, &api, Operation::Remove { node, force }).await
+    run_operation(
+        &principal,
+        &api,
+        Operation::Remove {
+            member_id: member,
+            force,
+        },
+    )
+    .await
 }
 
 pub(crate) async fn promote(
     principal: Principal,
     State(api): State<Arc<Api>>,
-    Path(node): Path<NodeId>,
+    Path(member): Path<MemberId>,
     Json(Force { force }): Json<Force>,
 ) -> Result<Json<Response>, ApiError> {
-    operate(&principal, &api, Operation::Promote { node, force }).await
+    run_operation(
+        &principal,
+        &api,
+        Operation::Promote {
+            member_id: member,
+            force,
+        },
+    )
+    .await
 }
 
 pub(crate) async fn replace(
     principal: Principal,
     State(api): State<Arc<Api>>,
-    Path(node): Path<NodeId>,
+    Path(member): Path<MemberId>,
     Json(body): Json<Replacement>,
 ) -> Result<Json<Response>, ApiError> {
     let operation = Operation::Replace {
-        old: node,
+        old: member,
         new: body.with,
         force: body.force,
     };
-    operate(&principal, &api, operation).await
+    run_operation(&principal, &api, operation).await
 }
 
 pub(crate) async fn change_address(
     principal: Principal,
     State(api): State<Arc<Api>>,
-    Path(node): Path<NodeId>,
+    Path(member): Path<MemberId>,
     Json(body): Json<Addresses>,
 ) -> Result<Json<Response>, ApiError> {
     check_addresses(&body.raft, &body.ingest)?;
     let operation = Operation::ChangeAddresses {
-        node,
+        member_id: member,
         raft: body.raft,
         ingest: body.ingest,
         force: body.force,
     };
-    operate(&principal, &api, operation).await
+    run_operation(&principal, &api, operation).await
 }
 
 pub(crate) async fn transfer(
@@ -175,52 +192,53 @@ pub(crate) async fn transfer(
     State(api): State<Arc<Api>>,
     Json(body): Json<TransferTarget>,
 ) -> Result<Json<Response>, ApiError> {
-    operate(&principal, &api, Operation::Transfer { to: body.to }).await
+    run_operation(&principal, &api, Operation::Transfer { to: body.to }).await
 }
 
 pub(crate) async fn finalize_upgrade(
     principal: Principal,
     State(api): State<Arc<Api>>,
 ) -> Result<Json<Response>, ApiError> {
-    operate(&principal, &api, Operation::FinalizeUpgrade).await
+    run_operation(&principal, &api, Operation::FinalizeUpgrade).await
 }
 
-/// Lets the cluster follow a jump of its members' clocks at once, also with its retention.
+/// Confirms a jump in the members' clocks, which immediately applies it to cluster time and
+/// retention.
 pub(crate) async fn confirm_time(
     principal: Principal,
     State(api): State<Arc<Api>>,
-    Json(posted): Json<TimeConfirmation>,
+    Json(body): Json<TimeConfirmation>,
 ) -> Result<Json<ConfirmedTime>, ApiError> {
-    const DIFFERENCE_MS_MAX: u64 = 60_000;
+    const SKEW_MS_MAX: u64 = 60_000;
 
-    let stated = posted.time.parse::<jiff::Timestamp>().map_err(|error| {
+    let client_time = body.time.parse::<jiff::Timestamp>().map_err(|error| {
         ApiError::parameter(
             "time",
             error.to_string(),
-            "a time such as 2026-11-23T10:33:20Z",
+            "expected a timestamp such as 2026-11-23T10:33:20Z",
         )
     })?;
     let time = api.operations.measure_wall_time().await;
-    if stated.as_millisecond().abs_diff(time.0.cast_signed()) > DIFFERENCE_MS_MAX {
+    if client_time.as_millisecond().abs_diff(time.0.cast_signed()) > SKEW_MS_MAX {
         return Err(ApiError::Rejected {
             message: format!(
-                "the clocks of the members show {}, but yours shows {stated}",
+                "the members' clocks read {}, but yours reads {client_time}",
                 rfc3339(time)
             ),
-            hint: "correct the clocks that are wrong".to_owned(),
+            hint: "fix whichever clocks are wrong".to_owned(),
         });
     }
 
-    // The cluster's time must not be ahead of the clocks, as it is after they were set back. A
-    // confirmation would then make the retention follow the cluster's wrong time.
+    // If the clocks were set back, cluster time is ahead of them, and confirming it would make
+    // retention use the wrong time.
     let now = api.view.now();
-    if now.since_ms(time) > DIFFERENCE_MS_MAX {
+    if now.since_ms(time) > SKEW_MS_MAX {
         return Err(ApiError::Rejected {
             message: format!(
-                "the time of the cluster, {}, is ahead of the clocks",
+                "cluster time ({}) is ahead of the members' clocks",
                 rfc3339(now)
             ),
-            hint: "wait until they have caught up, or recover the cluster with `--set-clock-back`"
+            hint: "wait for the clocks to catch up, or recover the cluster with `--set-clock-back`"
                 .to_owned(),
         });
     }
@@ -239,7 +257,7 @@ pub(crate) async fn snapshot(
 
     let change = Change::new(
         "write snapshot",
-        &api.node_name,
+        &api.member_name,
         "",
         format_args!("entry {index}"),
     );
@@ -262,7 +280,7 @@ pub(crate) async fn backup(
 
     let change = Change::new(
         "download backup",
-        &api.node_name,
+        &api.member_name,
         "",
         format_args!("{} bytes", file.len()),
     );
@@ -270,16 +288,16 @@ pub(crate) async fn backup(
     Ok(file.into())
 }
 
-/// Asks all members for their health, and reports the results.
+/// Runs a health check on every member.
 pub(crate) async fn doctor(
     State(api): State<Arc<Api>>,
 ) -> Result<Json<tiercel_rest::HealthReport>, ApiError> {
     let report = api.operations.check_health().await;
-    let members = report.nodes.iter().map(|(node, peer_status)| {
+    let members = report.members.iter().map(|(member_id, peer_status)| {
         // These values are known even if the member did not respond.
-        let node = MemberHealth {
-            id: *node,
-            voter: report.voters.contains(node),
+        let health = MemberHealth {
+            id: *member_id,
+            voter: report.voters.contains(member_id),
             reachable: peer_status.response.is_ok(),
             round_trip_us: u64::try_from(peer_status.round_trip.as_micros()).unwrap_or(u64::MAX),
             clock_skew_ms: peer_status.clock_skew_ms,
@@ -289,7 +307,7 @@ pub(crate) async fn doctor(
             Ok(peer_info) => MemberHealth {
                 name: Some(peer_info.name.clone()),
                 version: Some(peer_info.version.clone()),
-                certificate_expires_at: Some(rfc3339(peer_info.certificate_ends_at)),
+                certificate_expires_at: Some(rfc3339(peer_info.certificate_expires_at)),
                 applied_index: peer_info.applied_index,
                 log_write_p50_us: Some(peer_info.fsync.p50_us),
                 log_write_p99_us: Some(peer_info.fsync.p99_us),
@@ -305,33 +323,33 @@ pub(crate) async fn doctor(
                     .map(|hour| hour.used_percent)
                     .collect(),
                 agents: peer_info.agents,
-                ..node
+                ..health
             },
             Err(error) => MemberHealth {
                 error: Some(error.to_string()),
-                ..node
+                ..health
             },
         }
     });
 
-    // The `notes` in the configuration of this node are shown as warnings too.
+    // Include this member's configuration notes in the warnings.
     let mut warnings = [&report.warnings[..], &api.notes].concat();
     for receiver in &api.config.get().unused_receivers {
         warnings.push(format!(
-            "no route uses the receiver `{receiver}`, so it gets no alerts"
+            "receiver `{receiver}` gets no alerts because no route uses it"
         ));
     }
 
     Ok(Json(tiercel_rest::HealthReport {
-        reported_by: report.by,
+        reported_by: report.reported_by,
         members: members.collect(),
         voters: report.voters.len(),
-        quorum: report.majority,
+        quorum: report.quorum,
         warnings,
     }))
 }
 
-async fn operate(
+async fn run_operation(
     principal: &Principal,
     api: &Api,
     operation: Operation,
@@ -340,7 +358,7 @@ async fn operate(
     let outcome = api.operations.operate(author, operation).await?;
     Ok(Json(Response {
         message: outcome.message,
-        member: outcome.node,
+        member: outcome.member_id,
         token: outcome.token.map(|token| token.to_string()),
     }))
 }

@@ -7,13 +7,13 @@ use tiercel_detection::search::{SearchCondition, SearchError, SearchErrorKind};
 use tiercel_rest as rest;
 
 use crate::ApiError;
-use crate::server::endpoint::Constant;
+use crate::server::endpoint::Cacheable;
 use crate::server::extract::Json;
 
 /// Lists the fields that conditions can use.
-pub(crate) async fn fields(request: Parts) -> Result<Constant<rest::Fields>, ApiError> {
-    // Properties, such as the rule and the priority, belong to the alert itself. The fields further
-    // below are those of events.
+pub(crate) async fn fields(request: Parts) -> Result<Cacheable<rest::Fields>, ApiError> {
+    // Properties such as rule and priority belong to the alert. All other fields belong to the
+    // event.
     let properties = PROPERTIES.iter().map(|property| rest::Field {
         name: property.name.to_owned(),
         kind: if property.name == "priority" {
@@ -26,8 +26,8 @@ pub(crate) async fn fields(request: Parts) -> Result<Constant<rest::Fields>, Api
         description: property.description.to_owned(),
     });
 
-    // A search needs a field that both the output of a rule and a condition can use. Hidden fields
-    // and fields that are never set are left out too.
+    // A field is searchable only if it is valid in both rule outputs and conditions. Also skip
+    // fields that are hidden or never set.
     let unusable = [
         FieldFlags::HIDDEN,
         FieldFlags::FILTER_ONLY,
@@ -49,8 +49,7 @@ pub(crate) async fn fields(request: Parts) -> Result<Constant<rest::Fields>, Api
         fields: properties.chain(fields).collect(),
     };
 
-    // The response has an ETag, so a client that already has the list does not get it again.
-    Ok(Constant::new(&document, &request))
+    Ok(Cacheable::new(&document, &request))
 }
 
 fn field_type(kind: FieldType) -> rest::FieldType {
@@ -76,7 +75,7 @@ fn field_argument(rule: ArgumentRule) -> rest::FieldArgument {
     }
 }
 
-/// Checks a condition. An empty one is valid and matches all alerts.
+/// Validates a condition. An empty condition is valid and matches all alerts.
 pub(crate) async fn check(
     Json(body): Json<rest::Condition>,
 ) -> Result<Json<rest::ConditionCheck>, ApiError> {
@@ -91,11 +90,11 @@ pub(crate) async fn check(
     Ok(Json(rest::ConditionCheck { errors }))
 }
 
-/// Converts an error in the condition `text` for a response, with the range to mark in the text.
+/// Converts a condition error to its REST representation, including the span to highlight.
 fn describe(text: &str, error: SearchError) -> rest::ConditionError {
     let (before, after) = text.split_at(error.offset);
 
-    // The error marks one token: a string with its two quotes, or a word.
+    // Highlight a single token: a word or a quoted string, including its quotes.
     let length = match after.chars().next() {
         Some(quote @ ('"' | '\'')) => after[1..].find(quote).map_or(after.len(), |end| end + 2),
         _ => after

@@ -10,24 +10,27 @@ use tokio::task::spawn_blocking;
 
 use crate::auth::Principal;
 use crate::resources::audit::{self, apply_user_action};
-use crate::resources::search::STOPPING;
+use crate::resources::search::SHUTTING_DOWN;
 use crate::server::consistency::Consistency;
 use crate::server::extract::{Json, UrlQuery};
 use crate::{Api, ApiError};
 
-/// Lists the versions without their texts, which can contain secrets.
+/// Lists configuration versions without their contents, which may include secrets.
 pub(crate) async fn versions(
     State(api): State<Arc<Api>>,
     UrlQuery(query): UrlQuery<Consistency>,
 ) -> Result<Json<rest::ConfigVersions>, ApiError> {
     query.wait(&api).await?;
-    let mut found = rest::ConfigVersions::default();
-    api.view
-        .read(&mut |state| found.versions.extend(state.config().iter().map(describe)));
-    Ok(Json(found))
+    let mut response = rest::ConfigVersions::default();
+    api.view.read(&mut |state| {
+        response
+            .versions
+            .extend(state.config().iter().map(describe))
+    });
+    Ok(Json(response))
 }
 
-/// Returns the text of a version.
+/// Returns the contents of a configuration version.
 pub(crate) async fn show(
     State(api): State<Arc<Api>>,
     UrlQuery(query): UrlQuery<rest::ConfigQuery>,
@@ -44,21 +47,21 @@ pub(crate) async fn show(
             Some(rest::Config {
                 version: version.number,
                 text: version.text.as_ref()?.to_string(),
-                from_files: state.config().is_from_files(),
+                from_files: state.config().is_managed_by_files(),
                 active_version,
             })
         });
     });
 
     found.map(Json).ok_or_else(|| ApiError::NotFound {
-        message: "this version is not stored".to_owned(),
-        hint: "`tiercelctl config history` shows the stored versions",
+        message: "configuration version not found".to_owned(),
+        hint: "run `tiercelctl config history` to list stored versions",
     })
 }
 
-/// Validates a configuration, and makes it the current version on all members.
+/// Validates a configuration and applies it to all members.
 pub(crate) async fn apply(
-    sender: Principal,
+    principal: Principal,
     State(api): State<Arc<Api>>,
     Json(body): Json<rest::NewConfig>,
 ) -> Result<Json<rest::ConfigChange>, ApiError> {
@@ -69,7 +72,7 @@ pub(crate) async fn apply(
         base_version,
     } = body;
 
-    // The current text comes from the replicated state: this node may still use an earlier version.
+    // Read from the replicated state because this member may still be running an older version.
     let mut current_text = String::new();
     api.view.read(&mut |state| {
         let text = state
@@ -79,19 +82,17 @@ pub(crate) async fn apply(
         current_text = text.map(ToString::to_string).unwrap_or_default();
     });
 
-    // Both texts are parsed, so that the changed keys can be named. Only errors in the new text
-    // count. `read_shared` takes a name for messages and a text, and returns the configuration, the
-    // errors and the warnings.
+    // The current version is parsed only to find the changed keys, so its errors are ignored.
     let parsed = spawn_blocking(move || {
         let (current, ..) = read_shared("current version", &current_text);
         (current, read_shared(&file, &text))
     })
     .await;
-    let (current, (config, errors, warnings)) = parsed.map_err(|_| STOPPING)?;
+    let (current, (config, errors, warnings)) = parsed.map_err(|_| SHUTTING_DOWN)?;
     let Some(config) = config.filter(|_| errors.lines().is_empty()) else {
         return Err(ApiError::InvalidParameter {
             message: errors.to_string(),
-            hint: "the configuration of the cluster has not changed".to_owned(),
+            hint: "the cluster configuration was not changed".to_owned(),
         });
     };
 
@@ -102,15 +103,15 @@ pub(crate) async fn apply(
     if !dry_run {
         let digest = config.digest();
         let changes = changes.join(", ").into();
-        let new = NewConfig {
+        let new_config = NewConfig {
             text: text.as_str().into(),
             digest,
             changes,
             // The version comes from a user, not from a member's file.
-            file_of: None,
+            source_member: None,
             base_version,
         };
-        apply_user_action(&api, &sender, UserAction::ApplyConfig(new)).await?;
+        apply_user_action(&api, &principal, UserAction::ApplyConfig(new_config)).await?;
     }
 
     let mut version = 0;
@@ -125,28 +126,28 @@ pub(crate) async fn apply(
     }))
 }
 
-/// Stores a secret on this member, from which the others copy it.
+/// Stores a secret on this member, from which the other members copy it.
 pub(crate) async fn store_secret(
-    sender: Principal,
+    principal: Principal,
     State(api): State<Arc<Api>>,
     Json(rest::NewSecret { secret }): Json<rest::NewSecret>,
 ) -> Result<Json<rest::StoredSecret>, ApiError> {
     if secret.0.trim().is_empty() {
         return Err(ApiError::parameter(
             "secret",
-            "is empty",
-            "a URL, a key or a password",
+            "must not be empty",
+            "provide a URL, key or password",
         ));
     }
-    let author = sender.confirmed_author(&api)?;
+    let author = principal.confirmed_author(&api)?;
 
     let secrets = api.secrets.clone();
     let stored = spawn_blocking(move || secrets.store(&secret.0)).await;
     let file = stored
-        .map_err(|_| STOPPING)?
+        .map_err(|_| SHUTTING_DOWN)?
         .map_err(|error| ApiError::Rejected {
             message: format!("failed to store the secret in `data_dir`: {error}"),
-            hint: "`tiercelctl cluster doctor` shows the state of the disks".to_owned(),
+            hint: "run `tiercelctl cluster doctor` to check disk health".to_owned(),
         })?;
 
     let file = file.display().to_string();

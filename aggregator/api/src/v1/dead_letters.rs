@@ -1,8 +1,8 @@
 //! `/api/v1/dead-letters`: listing, resending and discarding undeliverable data.
 //!
-//! A dead-lettered notification is stored whole, and goes back into the outbox. An archive has a
-//! cursor instead of an outbox, so its dead letters are alert IDs. The member that handles the
-//! request reads those alerts from its history and sends them itself.
+//! A dead-lettered notification is stored in full, so resending puts it back in the outbox. An
+//! archive has a cursor instead of an outbox, so its dead letters are alert IDs. The member that
+//! handles the request reads those alerts from its history and sends them itself.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -24,10 +24,10 @@ use crate::resources::{alerts, to_rest};
 use crate::server::extract::{Json, UrlQuery};
 use crate::{Api, ApiError};
 
-/// Limit for the dead letters in a response, and for the IDs in a request.
-const LISTED_MAX: usize = 1_000;
+/// Maximum number of dead letters in a response or IDs in a request.
+const BATCH_SIZE_MAX: usize = 1_000;
 
-/// How long a request keeps sending alerts to archives. Clients and proxies wait for about a minute.
+/// Timeout for resending alerts to archives. Clients and proxies time out after about a minute.
 const RESEND_TIMEOUT: Duration = Duration::from_secs(20);
 
 #[derive(Debug, Default, Deserialize, JsonSchema)]
@@ -40,14 +40,14 @@ pub(crate) struct ListQuery {
     reason: Option<FailureReason>,
 }
 
-/// The selected dead letters of one receiver.
+/// The dead letters selected for one receiver.
 #[derive(Default)]
-struct Letters {
+struct DeadLetters {
     notifications: Vec<NotificationInfo>,
     alerts: Vec<AlertId>,
 }
 
-impl Letters {
+impl DeadLetters {
     fn len(&self) -> usize {
         self.notifications.len() + self.alerts.len()
     }
@@ -73,8 +73,7 @@ impl Letters {
     }
 }
 
-/// Dead letters by receiver.
-type Selected = BTreeMap<Text, Letters>;
+type DeadLettersByReceiver = BTreeMap<Text, DeadLetters>;
 
 /// Lists dead letters.
 pub(crate) async fn list(
@@ -90,12 +89,12 @@ pub(crate) async fn list(
     let selected = select(&api, &selection)?;
 
     Ok(Json(rest::DeadLetters {
-        dead_letters: describe(&selected).take(LISTED_MAX).collect(),
-        total: selected.values().map(Letters::len).sum(),
+        dead_letters: describe(&selected).take(BATCH_SIZE_MAX).collect(),
+        total: selected.values().map(DeadLetters::len).sum(),
     }))
 }
 
-/// Resends dead letters. Those that fail again remain dead letters.
+/// Resends dead letters. Any that fail again remain dead-lettered.
 pub(crate) async fn resend(
     State(api): State<Arc<Api>>,
     principal: Principal,
@@ -103,7 +102,7 @@ pub(crate) async fn resend(
 ) -> Result<Json<rest::ResendResult>, ApiError> {
     api.operations.catch_up().await?;
     let mut selected = select(&api, &selection)?;
-    add_named_alerts(&api, &selection, &mut selected);
+    add_requested_alerts(&api, &selection, &mut selected);
     require_ids(&selection, &selected)?;
 
     let mut response = rest::ResendResult::default();
@@ -111,7 +110,7 @@ pub(crate) async fn resend(
         response.retried = retry_pending(&api, &principal, selection.receiver.as_deref()).await?;
     }
 
-    let ids = Vec::from_iter(selected.values().flat_map(Letters::notification_ids));
+    let ids = Vec::from_iter(selected.values().flat_map(DeadLetters::notification_ids));
     if !ids.is_empty() {
         response.resent = ids.len();
         apply_user_action(&api, &principal, UserAction::Resend { ids }).await?;
@@ -119,10 +118,10 @@ pub(crate) async fn resend(
 
     let deadline = Instant::now() + RESEND_TIMEOUT;
     let mut first_failure = None;
-    for (receiver, letters) in &selected {
+    for (receiver, dead_letters) in &selected {
         let author = principal.confirmed_author(&api)?;
         let mut accepted = Vec::new();
-        for id in &letters.alerts {
+        for id in &dead_letters.alerts {
             match send_to_archive(&api, &principal, receiver, *id, deadline).await {
                 Ok(()) => accepted.push(*id),
                 Err(error) => first_failure = first_failure.or(Some(error)),
@@ -142,14 +141,14 @@ pub(crate) async fn resend(
     let Some(failure) = first_failure else {
         return Ok(Json(response));
     };
-    let total: usize = selected.values().map(Letters::len).sum();
+    let total: usize = selected.values().map(DeadLetters::len).sum();
     Err(ApiError::Rejected {
         message: format!("resent {} of {total}: {failure}", response.resent),
         hint: "fix the cause and resend the rest, or discard them".to_owned(),
     })
 }
 
-/// Discards dead letters. Their alerts stay in the history.
+/// Discards dead letters. Their alerts remain in the history.
 pub(crate) async fn discard(
     State(api): State<Arc<Api>>,
     principal: Principal,
@@ -159,22 +158,22 @@ pub(crate) async fn discard(
     let selected = select(&api, &selection)?;
     require_ids(&selection, &selected)?;
 
-    let discarded = selected.values().map(Letters::len).sum();
-    for (receiver, letters) in selected {
+    let discarded = selected.values().map(DeadLetters::len).sum();
+    for (receiver, dead_letters) in selected {
         let action = UserAction::Discard {
             receiver,
-            notifications: letters.notification_ids(),
-            alerts: letters.alerts,
+            notifications: dead_letters.notification_ids(),
+            alerts: dead_letters.alerts,
         };
         apply_user_action(&api, &principal, action).await?;
     }
     Ok(Json(rest::DiscardResult { discarded }))
 }
 
-fn describe(selected: &Selected) -> impl Iterator<Item = rest::DeadLetter> {
+fn describe(selected: &DeadLettersByReceiver) -> impl Iterator<Item = rest::DeadLetter> {
     selected
         .iter()
-        .flat_map(|(receiver, letters)| letters.describe(receiver))
+        .flat_map(|(receiver, dead_letters)| dead_letters.describe(receiver))
 }
 
 fn validate(selection: &DeadLetterSelection) -> Result<(), ApiError> {
@@ -186,36 +185,46 @@ fn validate(selection: &DeadLetterSelection) -> Result<(), ApiError> {
     } = selection;
     if ids.is_empty() && receiver.is_none() && reason.is_none() && !all {
         let hint = "set ids, receiver, reason, or all: true";
-        return Err(ApiError::parameter("body", "selects nothing", hint));
+        return Err(ApiError::parameter(
+            "body",
+            "no dead letters selected",
+            hint,
+        ));
     }
-    if ids.len() > LISTED_MAX {
-        let hint = format!("at most {LISTED_MAX} IDs");
+    if ids.len() > BATCH_SIZE_MAX {
+        let hint = format!("pass at most {BATCH_SIZE_MAX} IDs");
         return Err(ApiError::parameter("ids", "too many", hint));
     }
     if let Some(FailureReason::Unknown(_)) = reason {
-        let hint = format!("one of {}", FailureReason::NAMES.join(", "));
+        let hint = format!("expected one of {}", FailureReason::NAMES.join(", "));
         return Err(ApiError::parameter("reason", "unknown value", hint));
     }
     Ok(())
 }
 
-fn select(api: &Api, selection: &DeadLetterSelection) -> Result<Selected, ApiError> {
+fn select(api: &Api, selection: &DeadLetterSelection) -> Result<DeadLettersByReceiver, ApiError> {
     validate(selection)?;
 
     let ids = BTreeSet::from_iter(&selection.ids);
     let matches = |id: &dyn ToString, receiver: &str, reason: FailureReason| {
-        selection.receiver.as_ref().is_none_or(|it| it == receiver)
-            && selection.reason.as_ref().is_none_or(|it| *it == reason)
+        selection
+            .receiver
+            .as_ref()
+            .is_none_or(|name| name == receiver)
+            && selection
+                .reason
+                .as_ref()
+                .is_none_or(|expected| *expected == reason)
             && (ids.is_empty() || ids.contains(&id.to_string()))
     };
 
-    let mut selected = Selected::new();
+    let mut selected = DeadLettersByReceiver::new();
     api.view.read(&mut |state| {
         for info in state.notifications() {
             let reason = info.reason.map(to_rest::failure_reason);
             if reason.is_some_and(|reason| matches(&info.id, &info.receiver, reason)) {
-                let letters = selected.entry(info.receiver.clone()).or_default();
-                letters.notifications.push(info);
+                let dead_letters = selected.entry(info.receiver.clone()).or_default();
+                dead_letters.notifications.push(info);
             }
         }
         for (archive, id) in state.archives().dead_letters() {
@@ -225,14 +234,14 @@ fn select(api: &Api, selection: &DeadLetterSelection) -> Result<Selected, ApiErr
         }
     });
 
-    // A misspelled name must not look like success. A removed receiver can still have dead letters.
+    // Report a misspelled name, but accept a removed receiver that still has dead letters.
     if let Some(name) = &selection.receiver
         && selected.is_empty()
         && !is_configured(api, name)
     {
         return Err(ApiError::NotFound {
-            message: format!("no receiver `{name}`"),
-            hint: "`tiercelctl receiver list` shows the receivers",
+            message: format!("unknown receiver `{name}`"),
+            hint: "run `tiercelctl receiver list` to see receiver names",
         });
     }
     Ok(selected)
@@ -245,8 +254,12 @@ fn is_configured(api: &Api, name: &str) -> bool {
         || receivers.is_unavailable(name)
 }
 
-/// Selects the alerts that a request names for an archive, even if their dead letters were evicted.
-fn add_named_alerts(api: &Api, selection: &DeadLetterSelection, selected: &mut Selected) {
+/// Adds archive alerts that were requested by ID, even if their dead letters were evicted.
+fn add_requested_alerts(
+    api: &Api,
+    selection: &DeadLetterSelection,
+    selected: &mut DeadLettersByReceiver,
+) {
     let alerts = Vec::from_iter(selection.ids.iter().filter_map(|id| id.parse().ok()));
     if let Some(name) = selection.receiver.as_deref()
         && api.config.get().receivers.archive(name).is_some()
@@ -258,18 +271,22 @@ fn add_named_alerts(api: &Api, selection: &DeadLetterSelection, selected: &mut S
 }
 
 /// Fails if a requested ID wasn't found, so that a typo changes nothing.
-fn require_ids(selection: &DeadLetterSelection, selected: &Selected) -> Result<(), ApiError> {
-    let found = BTreeSet::from_iter(describe(selected).map(|letter| letter.id));
+fn require_ids(
+    selection: &DeadLetterSelection,
+    selected: &DeadLettersByReceiver,
+) -> Result<(), ApiError> {
+    let found = BTreeSet::from_iter(describe(selected).map(|dead_letter| dead_letter.id));
     match selection.ids.iter().find(|id| !found.contains(*id)) {
         Some(id) => Err(ApiError::NotFound {
-            message: format!("no dead letter `{id}`"),
-            hint: "`tiercelctl dead-letters list` shows the IDs",
+            message: format!("unknown dead letter `{id}`"),
+            hint: "run `tiercelctl dead-letters list` to see the IDs",
         }),
         None => Ok(()),
     }
 }
 
-/// Ends the retry delay of one receiver, or of all. Returns the number of notifications affected.
+/// Skips the retry backoff for `receiver`, or for all receivers if it is `None`. Returns the number
+/// of notifications affected.
 async fn retry_pending(
     api: &Api,
     principal: &Principal,
@@ -281,7 +298,7 @@ async fn retry_pending(
 
     let mut retried = 0;
     for backlog in backlogs {
-        // The state rejects the action if the notifications have been sent in the meantime.
+        // The state machine rejects the action if the notifications were sent in the meantime.
         let author = principal.confirmed_author(api)?;
         let action = UserAction::RetryNow {
             receiver: backlog.receiver,
@@ -309,10 +326,10 @@ async fn send_to_archive(
     let alert = alerts::by_id(api, principal, &id.to_string())
         .await?
         .into_archive_alert()
-        .with_context(|| format!("alert {id} is damaged"))?;
+        .with_context(|| format!("alert {id} is corrupt"))?;
     ensure!(
         archive.selects(&alert),
-        "the matchers of `{name}` exclude {id}"
+        "the matchers for `{name}` exclude {id}"
     );
 
     let reason = match store_out_of_order(&**archive, &alert).await {

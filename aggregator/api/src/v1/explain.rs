@@ -1,5 +1,5 @@
-//! `/api/v1/routes`: the routes with their alerts, and a test that shows which receivers an alert
-//! would have now, or what suppresses it.
+//! `/api/v1/routes`: per-route alert counts, and a dry run that shows where an alert would be sent
+//! or why it would be suppressed.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -23,31 +23,27 @@ use crate::resources::{alerts, search};
 use crate::server::extract::{Json, UrlQuery};
 use crate::{Api, ApiError};
 
-/// Period whose alerts are counted.
-const COUNTED_MS: u64 = 24 * 3_600_000;
-/// Time limit for counting the alerts of the routes.
-const COUNT_TIME_MAX: Duration = Duration::from_secs(2);
-/// Alerts that are read at a time.
-const PAGE_ALERTS: usize = 1_000;
+const COUNT_WINDOW_MS: u64 = 24 * 3_600_000;
+const COUNT_TIMEOUT: Duration = Duration::from_secs(2);
+const PAGE_SIZE: usize = 1_000;
 
-/// Lists the routes, each with the number of recent alerts that it selects. The alerts are routed
-/// with the current configuration, not with the one that was in use when they arrived.
+/// Lists the routes and how many recent alerts each one matches. Counts are based on the current
+/// configuration, not the one in effect when the alerts arrived.
 pub(crate) async fn list(State(api): State<Arc<Api>>) -> Result<Json<rest::Routes>, ApiError> {
     let config = api.config.get();
-    let since = Some(UnixMillis(api.view.now().0.saturating_sub(COUNTED_MS)));
+    let since = Some(UnixMillis(api.view.now().0.saturating_sub(COUNT_WINDOW_MS)));
     let query = Query {
         since,
-        limit: PAGE_ALERTS,
+        limit: PAGE_SIZE,
         ..Query::default()
     };
-    let counted = search::run_in(&api, api.history.backend(), query, move |history, query| {
+    let routes = search::run_in(&api, api.history.backend(), query, move |history, query| {
         count(&config, history, query.clone())
     });
-    Ok(Json(counted.await?))
+    Ok(Json(routes.await?))
 }
 
-/// Counts for each route how many alerts of the query it selects with `config`. Stops after
-/// [`COUNT_TIME_MAX`].
+/// Counts the alerts that each route matches, giving up after [`COUNT_TIMEOUT`].
 fn count(
     config: &Arc<SharedConfig>,
     history: &dyn Backend,
@@ -58,7 +54,7 @@ fn count(
     let mut counts = vec![0; routes.len()];
     let mut result = rest::Routes::default();
 
-    while !result.complete && started.elapsed() < COUNT_TIME_MAX {
+    while !result.complete && started.elapsed() < COUNT_TIMEOUT {
         let page = history.query(&query)?;
         for alert in &page.alerts {
             let Ok(alert) = Alert::from_falco_json(&alert.alert_json) else {
@@ -66,8 +62,7 @@ fn count(
             };
             result.alerts += 1;
 
-            // `select` calls back with each route that gets the alert. Routes have no IDs, so their
-            // index is found by their address in memory.
+            // Routes have no IDs, so identify them by pointer.
             config.router.root.select(&alert, &mut |selected| {
                 let index = routes
                     .iter()
@@ -82,7 +77,7 @@ fn count(
         query.cursor = page.next_cursor;
     }
 
-    // The counts are also incomplete if the history has a gap anywhere in the searched period.
+    // The counts are also incomplete if the history has a gap anywhere in the time range.
     query.cursor = None;
     result.complete &= history.missing(&query).is_none();
 
@@ -99,15 +94,15 @@ fn count(
     Ok(result)
 }
 
-/// Selects an alert of the history.
+/// Selects a stored alert.
 #[derive(Debug, Deserialize, JsonSchema)]
 pub(crate) struct AlertQuery {
-    /// ID of the alert.
+    /// The alert ID.
     alert: String,
 }
 
-/// Tests the routes with an alert of the history.
-pub(crate) async fn past(
+/// Tests the routes against a stored alert.
+pub(crate) async fn test_stored_alert(
     State(api): State<Arc<Api>>,
     principal: Principal,
     UrlQuery(query): UrlQuery<AlertQuery>,
@@ -116,7 +111,7 @@ pub(crate) async fn past(
         ApiError::parameter(
             "alert",
             error,
-            "`tiercelctl alerts list --ids` shows the IDs",
+            "run `tiercelctl alerts list --ids` to see alert IDs",
         )
     })?;
     let hint = "search with GET /api/v1/alerts, or post the alert itself";
@@ -124,23 +119,23 @@ pub(crate) async fn past(
     explain(&api, &alert.alert_json, alert.sender)
 }
 
-/// Tests the routes with an alert in the JSON format of Falco, as if it arrived at the HTTP input.
-pub(crate) async fn posted(
+/// Tests the routes against an alert in Falco's JSON format, as if it had arrived through the HTTP
+/// input.
+pub(crate) async fn test_posted_alert(
     State(api): State<Arc<Api>>,
     principal: Principal,
     Json(body): Json<Map<String, Value>>,
 ) -> Result<Json<rest::RouteTest>, ApiError> {
     let text = Value::Object(body).to_string();
 
-    // The alert must be within the user's scope, because the response shows who has acknowledged
-    // its incident.
+    // Enforce the user's scope because the response reveals who acknowledged the alert's incident.
     if let Some(scope) = principal.scope()?
-        && !Alert::from_falco_json(&text).is_ok_and(|alert| scope.holds(&alert))
+        && !Alert::from_falco_json(&text).is_ok_and(|alert| scope.matches_alert(&alert))
     {
         return Err(ApiError::parameter(
             "body",
-            "outside of your scope",
-            format!("an alert with {}", principal.access.scope),
+            "alert is outside your scope",
+            format!("use an alert that matches {}", principal.access.scope),
         ));
     }
 
@@ -151,10 +146,10 @@ pub(crate) async fn posted(
     explain(&api, &text, sender)
 }
 
-/// Predicts what would happen to an alert now, by processing it with a copy of the state.
+/// Predicts an alert's outcome by processing it against a copy of the current state.
 fn explain(api: &Api, text: &str, sender: Sender) -> Result<Json<rest::RouteTest>, ApiError> {
     let invalid_alert = |error: &dyn std::fmt::Display| {
-        ApiError::parameter("body", error, "an alert in the JSON format of Falco")
+        ApiError::parameter("body", error, "expected an alert in Falco's JSON format")
     };
     let alert = Alert::from_falco_json(text).map_err(|error| invalid_alert(&error))?;
     let stored = api
@@ -177,20 +172,20 @@ fn explain(api: &Api, text: &str, sender: Sender) -> Result<Json<rest::RouteTest
         None
     };
 
-    // `routes` gets the routes that select the alert, and `skipped_routes` all others with the
-    // reason.
     let mut routes = Vec::new();
     let mut skipped_routes = Vec::new();
     for (path, receiver, result) in api.config.get().router.root.explain(&alert, now) {
         let reason = match result {
             RouteResult::Selected(target) => {
-                routes.push(route(path, &target, &explanation));
+                routes.push(describe_matched_route(path, &target, &explanation));
                 continue;
             }
             RouteResult::Muted(interval) => format!("muted by time interval `{interval}`"),
             RouteResult::ChildMatched => "a child route matches".to_owned(),
             RouteResult::NotMatched(condition) => format!("`{condition}` does not match"),
-            RouteResult::NotReached => "an earlier route matches and has no `continue`".to_owned(),
+            RouteResult::NotReached => {
+                "an earlier route matches and does not set `continue`".to_owned()
+            }
         };
         skipped_routes.push(rest::SkippedRoute {
             receiver: receiver.to_string(),
@@ -220,7 +215,11 @@ fn explain(api: &Api, text: &str, sender: Sender) -> Result<Json<rest::RouteTest
     }))
 }
 
-fn route(path: Vec<String>, target: &Target, explanation: &Explanation) -> rest::MatchedRoute {
+fn describe_matched_route(
+    path: Vec<String>,
+    target: &Target,
+    explanation: &Explanation,
+) -> rest::MatchedRoute {
     let group = target.group.as_ref().map(|group| rest::Group {
         labels: group
             .labels

@@ -1,4 +1,4 @@
-//! `/api/v1/alerts/export`: all alerts of a search, as a stream.
+//! `/api/v1/alerts/export`: streams all alerts that match a search.
 
 use std::io::Write;
 use std::sync::Arc;
@@ -17,7 +17,7 @@ use serde_json::{Map, Value};
 use tiercel_history::{HistoryAlert, HistoryError, Query};
 
 use crate::auth::Principal;
-use crate::resources::alerts::{alert_map, columns, columns_json};
+use crate::resources::alerts::{alert_map, columns_json, parse_columns};
 use crate::resources::search::{self, add_incidents};
 use crate::server::assets::accepts_gzip;
 use crate::server::endpoint::{Describe, Operation};
@@ -26,18 +26,17 @@ use crate::server::query;
 use crate::server::stream_permits::StreamPermit;
 use crate::{Api, ApiError};
 
-/// The number of alerts in a page. The next page is read when the client has received this one.
-const PAGE_ALERTS: usize = 1_000;
+/// Alerts per page. The next page isn't read until the client has consumed the previous one.
+const PAGE_SIZE: usize = 1_000;
 
-/// Columns of a CSV file unless the client selects others.
-const CSV_COLUMNS: &str = "received_at,time,priority,rule,hostname,source,outcome,output";
+const DEFAULT_CSV_COLUMNS: &str = "received_at,time,priority,rule,hostname,source,outcome,output";
 
-/// Format and columns of an export.
+/// Export options.
 #[derive(Debug, Deserialize, JsonSchema)]
 pub(crate) struct ExportParameters {
-    /// One JSON object in each line (default), or comma-separated values as in RFC 4180.
+    /// Output format: newline-delimited JSON (default) or RFC 4180 CSV.
     format: Option<Format>,
-    /// Names of keys and output fields, separated by commas.
+    /// Comma-separated keys and output fields to export.
     columns: Option<String>,
 }
 
@@ -50,7 +49,7 @@ enum Format {
     Csv,
 }
 
-/// Only the export builds its response itself.
+/// Export is the only handler that returns a raw `Response`.
 impl Describe for Result<Response, ApiError> {
     fn describe(operation: &mut Operation<'_>) {
         operation.returns::<String>("text/csv");
@@ -58,8 +57,8 @@ impl Describe for Result<Response, ApiError> {
     }
 }
 
-/// Exports all matching alerts, newest first. The header `Tiercel-Missing` says if the node lacks
-/// some.
+/// Exports all matching alerts, newest first. Sets the `Tiercel-Missing` header if this member's
+/// history is incomplete.
 pub(crate) async fn export(
     State(api): State<Arc<Api>>,
     principal: Principal,
@@ -67,7 +66,7 @@ pub(crate) async fn export(
     UrlQuery(pairs): UrlQuery<Vec<(String, String)>>,
     UrlQuery(parameters): UrlQuery<ExportParameters>,
 ) -> Result<Response, ApiError> {
-    let permit = api.streams.acquire(principal.author.person())?;
+    let permit = api.streams.acquire(principal.author.username())?;
 
     let query = query::parse(
         pairs,
@@ -76,24 +75,24 @@ pub(crate) async fn export(
         principal.scope()?,
     )?;
     let mut query = Query {
-        limit: PAGE_ALERTS,
+        limit: PAGE_SIZE,
         ..query
     };
 
-    // The history does not store the status and the assignee of incidents. If the conditions test
-    // them, they are added to the query once, for all pages.
+    // The history doesn't store incident status or assignee. If the conditions use either, resolve
+    // them once for all pages.
     add_incidents(&api, &mut query, &[]);
 
     let format = parameters.format.unwrap_or_default();
     let is_compressed = accepts_gzip(&request);
     let writer = Writer {
         format,
-        names: parameters.columns.as_deref().and_then(columns),
+        columns: parameters.columns.as_deref().and_then(parse_columns),
         gzip: is_compressed.then(|| GzEncoder::new(Vec::new(), Compression::fast())),
-        has_heading: false,
+        wrote_header: false,
     };
 
-    // The headers are sent before the alerts, so gaps in the history are looked up first.
+    // Check for gaps up front because they are reported in the headers.
     let missing = search::run(&api, query.clone(), |history, query| {
         Ok(history.missing(query))
     })
@@ -112,47 +111,47 @@ pub(crate) async fn export(
         Format::Ndjson => ("application/x-ndjson", "ndjson"),
         Format::Csv => ("text/csv; charset=utf-8", "csv"),
     };
-    let name = format!(
+    let disposition = format!(
         "attachment; filename=\"alerts{}.{extension}\"",
         if is_partial { "-partial" } else { "" }
     );
     let headers = [
         (CONTENT_TYPE, content_type),
-        (CONTENT_DISPOSITION, &name),
+        (CONTENT_DISPOSITION, &disposition),
         (VARY, "Accept-Encoding"),
     ];
 
     let missing = missing.map(|missing| [("tiercel-missing", missing)]);
     let encoding = is_compressed.then_some([(CONTENT_ENCODING, "gzip")]);
 
-    // After an error the response is aborted, so that the client sees that the file is incomplete.
+    // An error aborts the response so that the client can tell the file is incomplete.
     let body = Body::from_stream(futures::stream::try_unfold(export, Export::next));
     Ok((headers, missing, encoding, body).into_response())
 }
 
-/// An export in progress. While the client is slow, it only occupies memory.
+/// An export in progress. A slow client ties up nothing but memory.
 struct Export {
     api: Arc<Api>,
     principal: Principal,
-    /// Selects the next page; `None` at the end.
+    /// The query for the next page, or `None` after the last page.
     query: Option<Query>,
-    /// Whether the response says that alerts are missing.
+    /// Whether the headers reported missing alerts.
     is_partial: bool,
     writer: Writer,
     _permit: StreamPermit,
 }
 
 impl Export {
-    /// Reads the next page. Returns its bytes and the rest of the export, or `None` at the end.
+    /// Returns the next encoded page and the updated state, or `None` when the export is finished.
     async fn next(mut self) -> Result<Option<(Bytes, Self)>, ApiError> {
         let Some(query) = self.query.take() else {
             return Ok(None);
         };
 
-        // A slow client can make an export last for days.
+        // Recheck on every page because a slow client can keep an export open for days.
         if !self.principal.is_valid(&self.api) {
             return Err(ApiError::Unauthorized {
-                message: "the session or token has ended, or its permissions changed",
+                message: "the session or token is no longer valid, or its permissions changed",
             });
         }
 
@@ -161,8 +160,7 @@ impl Export {
         let page = search::run(&self.api, query.clone(), move |history, query| {
             let page = history.query(query)?;
 
-            // Unless `is_partial`, the headers have already said that the export is complete. If a
-            // gap has appeared since then, abort the export.
+            // Abort if a gap appeared after the headers promised a complete export.
             if let Some(reason) = page.missing.filter(|_| !is_partial) {
                 return Err(HistoryError::Unavailable { reason });
             }
@@ -180,37 +178,36 @@ impl Export {
     }
 }
 
-/// Converts pages to the text of the file.
+/// Encodes pages in the export format.
 struct Writer {
     format: Format,
-    names: Option<Vec<String>>,
+    columns: Option<Vec<String>>,
     gzip: Option<GzEncoder<Vec<u8>>>,
-    has_heading: bool,
+    wrote_header: bool,
 }
 
 impl Writer {
-    /// Returns the bytes of the export for one page of alerts. The last page ends the compressed
-    /// stream, if there is one.
+    /// Encodes one page of alerts. The last page also finishes the gzip stream, if any.
     fn write(&mut self, alerts: &[HistoryAlert], is_last: bool) -> Vec<u8> {
         let mut text = String::new();
         match self.format {
             Format::Ndjson => {
                 for alert in alerts {
-                    text.push_str(&columns_json(alert, self.names.as_deref()));
+                    text.push_str(&columns_json(alert, self.columns.as_deref()));
                     text.push('\n');
                 }
             }
             Format::Csv => {
-                let names = self
-                    .names
-                    .get_or_insert_with(|| columns(CSV_COLUMNS).unwrap_or_default());
-                if !self.has_heading {
-                    self.has_heading = true;
-                    text.push_str(&row(names.iter().cloned()));
+                let columns = self
+                    .columns
+                    .get_or_insert_with(|| parse_columns(DEFAULT_CSV_COLUMNS).unwrap_or_default());
+                if !self.wrote_header {
+                    self.wrote_header = true;
+                    text.push_str(&row(columns.iter().cloned()));
                 }
                 for alert in alerts {
                     let alert = alert_map(alert);
-                    text.push_str(&row(names.iter().map(|name| cell(&alert, name))));
+                    text.push_str(&row(columns.iter().map(|name| cell(&alert, name))));
                 }
             }
         }
@@ -219,12 +216,10 @@ impl Writer {
             return text.into_bytes();
         };
 
-        // The encoder writes to a vector. The bytes that it has produced so far are taken out of
-        // it.
-        let written = gzip.write_all(text.as_bytes());
-        written
+        let result = gzip.write_all(text.as_bytes());
+        result
             .and_then(|()| if is_last { gzip.try_finish() } else { Ok(()) })
-            .expect("writing to memory succeeds");
+            .expect("writing to a Vec cannot fail");
         std::mem::take(gzip.get_mut())
     }
 }
@@ -254,9 +249,8 @@ fn cell(alert: &Map<String, Value>, name: &str) -> String {
     }
 }
 
-/// Quotes a CSV cell if necessary, and keeps spreadsheets from running it as a formula. Alerts
-/// contain text that attackers choose:
-/// <https://owasp.org/www-community/attacks/CSV_Injection>.
+/// Quotes a CSV cell if necessary and prevents spreadsheets from evaluating it as a formula. Alerts
+/// contain attacker-controlled text: <https://owasp.org/www-community/attacks/CSV_Injection>.
 fn escape(cell: &str) -> String {
     let is_formula = cell.starts_with(['=', '+', '-', '@', '\t', '\r']);
     let cell = if is_formula {
@@ -276,7 +270,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn formulas_and_separators_are_neutralised() {
+    fn escapes_formulas_and_separators() {
         for (cell, expected) in [
             ("cat /etc/shadow", "cat /etc/shadow"),
             (

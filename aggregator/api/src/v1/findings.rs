@@ -1,4 +1,4 @@
-//! `/api/v1/findings`: the alerts in the history that have the same fingerprint, as one row.
+//! `/api/v1/findings`: stored alerts, grouped by fingerprint.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeSet, HashMap};
@@ -19,25 +19,25 @@ use crate::resources::alerts::{alert_json, tree_id};
 use crate::resources::position::Position;
 use crate::resources::{incidents, search, to_rest};
 use crate::server::consistency::Consistency;
-use crate::server::endpoint::Text;
+use crate::server::endpoint::RawJson;
 use crate::server::extract::UrlQuery;
 use crate::server::query;
 use crate::{Api, ApiError};
 
-/// Parameters in addition to those of a search.
+/// Parameters accepted in addition to the common search parameters.
 #[derive(Debug, Deserialize, JsonSchema)]
 pub(crate) struct ListQuery {
-    /// Only the alerts of incidents with this status: `open`, `acknowledged`, `resolved` or
-    /// `expired`. Separate several by commas.
+    /// Only alerts whose incident has one of these comma-separated statuses: `open`,
+    /// `acknowledged`, `resolved` or `expired`.
     status: Option<String>,
-    /// Order, descending. Default: `priority`.
+    /// Field to sort by, in descending order. Default: `priority`.
     #[schemars(extend("enum" = ["priority", "last_seen", "first_seen", "alerts"]))]
     sort: Option<String>,
-    /// `next_cursor` of the previous page.
+    /// The `next_cursor` value from the previous page.
     cursor: Option<String>,
 }
 
-/// Order of the list, the most important first.
+/// The field to sort by, in descending order.
 #[derive(Debug, Clone, Copy)]
 enum Order {
     Priority,
@@ -46,10 +46,10 @@ enum Order {
     Alerts,
 }
 
-/// One page of the findings that a search has counted.
+/// One page of findings.
 struct Page {
     findings: Vec<Finding>,
-    /// The number of findings on all pages.
+    /// The number of findings across all pages.
     total: usize,
     is_complete: bool,
 }
@@ -68,12 +68,12 @@ pub(crate) async fn list(
     UrlQuery(pairs): UrlQuery<Vec<(String, String)>>,
     UrlQuery(parameters): UrlQuery<ListQuery>,
     UrlQuery(consistency): UrlQuery<Consistency>,
-) -> Result<Text<rest::Findings>, ApiError> {
+) -> Result<RawJson<rest::Findings>, ApiError> {
     consistency.wait(&api).await?;
 
     let statuses = incidents::parse_statuses(parameters.status.as_deref())?;
     let order = parse_order(parameters.sort.as_deref().unwrap_or_default())?;
-    let skipped = query::parse_offset(parameters.cursor.as_deref())?;
+    let offset = query::parse_offset(parameters.cursor.as_deref())?;
     let now = api.view.now();
     let mut query = query::parse_page(
         pairs,
@@ -85,24 +85,24 @@ pub(crate) async fn list(
         .filter
         .conditions
         .extend(statuses.as_deref().map(status_condition));
-    let end = skipped.saturating_add(query.limit);
+    let end = offset.saturating_add(query.limit);
 
-    // A client continues the stream at `head`. It is read before the findings, so that the client
-    // misses no change.
+    // Clients resume the stream from `head`. Read it before the findings so that no change is
+    // missed.
     let head = Position::current(&api);
     let page = search::run(&api, query, move |history, query| {
-        Page::read(history, query, order, skipped, now)
+        Page::read(history, query, order, offset, now)
     })
     .await?;
 
     let undelivered = incidents::undelivered(&api);
-    let texts: Vec<String> = page
+    let items: Vec<String> = page
         .findings
         .iter()
         .map(|finding| finding.to_json(&api, &undelivered))
         .collect();
 
-    // The findings are already JSON, so they are inserted into the text of the document.
+    // The findings are already serialized, so splice them into the JSON.
     let document = rest::Findings {
         findings: Vec::new(),
         total: page.total,
@@ -110,45 +110,46 @@ pub(crate) async fn list(
         head: head.to_string(),
         complete: page.is_complete,
     };
-    let findings = format!("[{}]", texts.join(","));
-    Ok(Text::new(splice(&document, "findings", &findings)))
+    let findings = format!("[{}]", items.join(","));
+    Ok(RawJson::new(splice(&document, "findings", &findings)))
 }
 
 fn status_condition(statuses: &[IncidentStatus]) -> SearchCondition {
     let names: BTreeSet<&str> = statuses.iter().map(|status| status.name()).collect();
     let condition = format!("status in ({})", Vec::from_iter(names).join(","));
-    SearchCondition::parse(&condition).expect("the name of a status is a word")
+    SearchCondition::parse(&condition).expect("status names should be valid in a condition")
 }
 
 impl Page {
-    /// Counts all findings of the query, and reads the latest alerts of those on the page.
+    /// Aggregates all matching findings and loads the latest alert for each one on the requested
+    /// page.
     fn read(
         history: &dyn Backend,
         query: &Query,
         order: Order,
-        skipped: usize,
+        offset: usize,
         now: UnixMillis,
     ) -> Result<Self, HistoryError> {
-        let (counted, is_complete) = history.findings(query, now)?;
-        let total = counted.len();
+        let (summaries, is_complete) = history.findings(query, now)?;
+        let total = summaries.len();
 
-        let mut counted = Vec::from_iter(counted);
-        sort(&mut counted, order);
-        let counted: Vec<_> = counted
+        let mut summaries = Vec::from_iter(summaries);
+        sort(&mut summaries, order);
+        let summaries: Vec<_> = summaries
             .into_iter()
-            .skip(skipped)
+            .skip(offset)
             .take(query.limit)
             .collect();
 
-        let positions: Vec<_> = counted.iter().map(|(_, counts)| counts.newest).collect();
+        let positions: Vec<_> = summaries.iter().map(|(_, counts)| counts.newest).collect();
         let mut latest: HashMap<Fingerprint, HistoryAlert> = history
             .alerts_at(&positions)?
             .into_iter()
             .map(|alert| (alert.fingerprint, alert))
             .collect();
 
-        // A finding whose latest alert has left the history meanwhile has no alerts any more.
-        let findings = counted.into_iter().filter_map(|(fingerprint, counts)| {
+        // If a finding's latest alert was deleted in the meantime, all of its alerts are gone.
+        let findings = summaries.into_iter().filter_map(|(fingerprint, counts)| {
             Some(Finding {
                 fingerprint,
                 counts,
@@ -166,7 +167,7 @@ impl Page {
 fn sort(findings: &mut [(Fingerprint, FindingCounts)], order: Order) {
     findings.sort_unstable_by_key(|(_, counts)| Reverse(counts.newest));
 
-    // These sorts are stable, so that the latest of equal findings stays first.
+    // These sorts are stable, so ties remain ordered newest first.
     match order {
         Order::LastSeen => {}
         Order::Priority => findings.sort_by_key(|(_, counts)| counts.priority),
@@ -176,8 +177,8 @@ fn sort(findings: &mut [(Fingerprint, FindingCounts)], order: Order) {
 }
 
 impl Finding {
-    /// Returns the finding as JSON. Its latest alert is inserted as text, so that it remains as
-    /// stored. `undelivered` has the receivers that lack a notification about each incident.
+    /// Serializes the finding, splicing in its latest alert verbatim. `undelivered` maps each
+    /// incident to the receivers with undelivered notifications.
     fn to_json(&self, api: &Api, undelivered: &HashMap<AlertId, BTreeSet<String>>) -> String {
         let Self { counts, latest, .. } = self;
         let incident = latest.incident.and_then(|id| incidents::get(api, id));
@@ -206,7 +207,7 @@ impl Finding {
     }
 }
 
-/// Derives the resource of an alert again, because the history does not store it.
+/// Recomputes an alert's resource, which the history doesn't store.
 fn resource(stored: &HistoryAlert) -> String {
     let Ok(alert) = Alert::from_falco_json(&stored.alert_json) else {
         return String::new();
@@ -233,17 +234,19 @@ fn describe_incident(
     }
 }
 
-/// Serializes a document, with `value` as the value of `key`. `value` is already JSON text.
+/// Serializes `document` with `key` set to the raw JSON in `value`.
 fn splice(document: &impl serde::Serialize, key: &str, value: &str) -> String {
-    let mut document = serde_json::to_value(document).expect("a document has text keys");
+    let mut document = serde_json::to_value(document).expect("document keys should be strings");
     document
         .as_object_mut()
-        .expect("a document is an object")
+        .expect("document should be a JSON object")
         .remove(key);
 
     let text = document.to_string();
-    let without_end = text.strip_suffix('}').expect("a document is an object");
-    format!("{without_end},\"{key}\":{value}}}")
+    let prefix = text
+        .strip_suffix('}')
+        .expect("document should be a JSON object");
+    format!("{prefix},\"{key}\":{value}}}")
 }
 
 fn parse_order(text: &str) -> Result<Order, ApiError> {
@@ -253,10 +256,10 @@ fn parse_order(text: &str) -> Result<Order, ApiError> {
         "first_seen" => Order::FirstSeen,
         "alerts" => Order::Alerts,
         _ => {
-            let hint = "priority, last_seen, first_seen or alerts";
+            let hint = "expected priority, last_seen, first_seen or alerts";
             return Err(ApiError::parameter(
                 "sort",
-                format!("`{text}` is unknown"),
+                format!("unknown value `{text}`"),
                 hint,
             ));
         }

@@ -1,5 +1,5 @@
-//! The handlers of Tiercel's own API, one module for each resource. These modules never use each
-//! other: shared code is in `resources`.
+//! Handlers for Tiercel's native API, with one module per resource. These modules never depend on
+//! each other; shared code lives in `resources`.
 
 pub(crate) mod action_links;
 pub(crate) mod activity;

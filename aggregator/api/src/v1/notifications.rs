@@ -7,8 +7,7 @@ use schemars::JsonSchema;
 use serde::Deserialize;
 use tiercel_rest::{AlertNotification, AlertNotifications, Attempt, Notifications, Step, StepKind};
 use tiercel_state::{
-    self as triage, AlertOutcome, LoggedNotification, NotificationId, NotificationInfo,
-    NotificationState, rfc3339,
+    AlertOutcome, LoggedNotification, NotificationId, NotificationInfo, NotificationState, rfc3339,
 };
 
 use crate::auth::Principal;
@@ -17,10 +16,10 @@ use crate::resources::to_rest;
 use crate::server::extract::{Json, Path, UrlQuery};
 use crate::{Api, ApiError};
 
-/// Limit for the notifications in a response.
+/// Maximum number of notifications in a response.
 const NOTIFICATIONS_MAX: usize = 1_000;
 
-/// Query of the list.
+/// Query parameters for listing notifications.
 #[derive(Debug, Default, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct ListQuery {
@@ -39,33 +38,33 @@ pub(crate) async fn list(
             && receiver.is_none_or(|name| *name == *info.receiver)
     };
 
-    let mut found = Notifications::default();
+    let mut response = Notifications::default();
     api.view.read(&mut |state| {
         for info in state.notifications().filter(is_selected) {
-            found.total += 1;
-            if found.notifications.len() < NOTIFICATIONS_MAX {
-                found.notifications.push(to_rest::notification(&info));
+            response.total += 1;
+            if response.notifications.len() < NOTIFICATIONS_MAX {
+                response.notifications.push(to_rest::notification(&info));
             }
         }
     });
-    Ok(Json(found))
+    Ok(Json(response))
 }
 
-/// Shows how an alert was processed, and the notifications about it.
-pub(crate) async fn about(
+/// Returns an alert's processing steps and notifications.
+pub(crate) async fn for_alert(
     State(api): State<Arc<Api>>,
     principal: Principal,
     Path(id): Path<String>,
 ) -> Result<Json<AlertNotifications>, ApiError> {
     let alert = alerts::by_id(&api, &principal, &id).await?;
 
-    // A duplicate triggered no notification, so the notifications about the first alert are shown.
+    // Duplicates don't trigger notifications, so show the original alert's instead.
     let mut since = alert.cursor;
     let unused_hint = "";
     if let AlertOutcome::Duplicate { of } = alert.outcome
-        && let Ok(first) = alerts::find(&api, &principal, of, unused_hint).await
+        && let Ok(original) = alerts::find(&api, &principal, of, unused_hint).await
     {
-        since = first.cursor;
+        since = original.cursor;
     }
 
     let mut notifications = Vec::new();
@@ -74,9 +73,9 @@ pub(crate) async fn about(
         notifications = found
             .iter()
             .map(|(id, notification)| {
-                // The state has a receiver only for notifications that it still has to deliver.
+                // The state only tracks a notification's receiver while delivery is pending.
                 let is_pending = state.receiver_of(*id).is_some();
-                logged(*id, notification, is_pending)
+                describe(*id, notification, is_pending)
             })
             .collect();
     });
@@ -86,12 +85,12 @@ pub(crate) async fn about(
     }))
 }
 
-/// Returns the steps that an alert has passed, in the order of their evaluation. The last step is
-/// the one that decided the outcome.
+/// Returns the steps that an alert went through, in evaluation order. The last step determined the
+/// outcome.
 fn steps(outcome: &AlertOutcome) -> Vec<Step> {
     const KINDS: [StepKind; 7] = [
         StepKind::Silence,
-        StepKind::Acknowledgement,
+        StepKind::Acknowledgment,
         StepKind::Inhibition,
         StepKind::TimeInterval,
         StepKind::Duplicate,
@@ -99,12 +98,11 @@ fn steps(outcome: &AlertOutcome) -> Vec<Step> {
         StepKind::Route,
     ];
 
-    // `by` names for people what decided, and `id` is that of the silence or of the other alert.
-    let (decided, by, id) = match outcome {
+    let (final_step, by, id) = match outcome {
         AlertOutcome::Silenced { by, author } => {
             (StepKind::Silence, author.to_string(), Some(by.to_string()))
         }
-        AlertOutcome::Acknowledged { by } => (StepKind::Acknowledgement, by.to_string(), None),
+        AlertOutcome::Acknowledged { by } => (StepKind::Acknowledgment, by.to_string(), None),
         AlertOutcome::Inhibited { by } => {
             (StepKind::Inhibition, String::new(), Some(by.to_string()))
         }
@@ -119,14 +117,14 @@ fn steps(outcome: &AlertOutcome) -> Vec<Step> {
 
     let mut steps: Vec<Step> = KINDS
         .into_iter()
-        .take_while(|kind| *kind != decided)
+        .take_while(|kind| *kind != final_step)
         .map(|kind| Step {
             kind,
             ..Step::default()
         })
         .collect();
     steps.push(Step {
-        kind: decided,
+        kind: final_step,
         decided: true,
         by,
         id,
@@ -134,15 +132,13 @@ fn steps(outcome: &AlertOutcome) -> Vec<Step> {
     steps
 }
 
-/// Converts a logged notification and its attempts for a response. `is_pending` says whether the
-/// cluster still tries to deliver the notification.
-fn logged(
+/// Converts a logged notification and its delivery attempts to their REST representation.
+fn describe(
     id: NotificationId,
     notification: &LoggedNotification,
     is_pending: bool,
 ) -> AlertNotification {
-    // The latest attempt decides the state. Its result is `None` while it runs, and then has the
-    // end time and the error, if there was one.
+    // The latest attempt determines the state. It has no result while it is in flight.
     let state = match notification.attempts.back() {
         None => tiercel_rest::NotificationState::Pending,
         Some(latest) => match &latest.result {
@@ -153,7 +149,7 @@ fn logged(
         },
     };
 
-    let attempt = |attempt: &triage::Attempt| Attempt {
+    let attempt = |attempt: &tiercel_state::Attempt| Attempt {
         started_at: rfc3339(attempt.started_at),
         ended_at: attempt.result.as_ref().map(|(at, _)| rfc3339(*at)),
         error: attempt

@@ -1,5 +1,5 @@
-//! `/api/v1/alerts/{id}/process-tree`: the ancestors of the process that caused an alert, and their
-//! other descendants with alerts.
+//! `/api/v1/alerts/{id}/process-tree`: an alerting process's ancestors, plus any of their
+//! descendants that also triggered alerts.
 
 use std::cmp::Reverse;
 use std::sync::Arc;
@@ -10,19 +10,19 @@ use tiercel_rest as rest;
 use tiercel_state::UnixMillis;
 
 use crate::auth::Principal;
-use crate::resources::alerts::{specific, tree_id};
+use crate::resources::alerts::{strip_shared_ancestors, tree_id};
 use crate::resources::{alerts, incidents, process_tree, search};
 use crate::server::extract::{Json, Path};
 use crate::{Api, ApiError};
 
-/// Related alerts are searched this long before and after the alert. An attack that lasts longer
-/// continues in the trees of its later alerts.
+/// How far before and after the alert to search for related alerts. The rest of a longer attack
+/// appears in the trees for its later alerts.
 const WINDOW_MS: u64 = 3_600_000;
 
-/// Limit for related alerts. Nobody could read a larger tree.
+/// Maximum number of related alerts. A larger tree would be unreadable.
 const RELATED_MAX: usize = 500;
 
-/// Returns the process tree of an alert.
+/// Returns an alert's process tree.
 pub(crate) async fn tree(
     State(api): State<Arc<Api>>,
     principal: Principal,
@@ -36,13 +36,13 @@ pub(crate) async fn tree(
         }));
     }
 
-    // Related alerts come from the same sender and have a process in common with this alert.
-    // `specific` leaves out init and the service that it started, which unrelated alerts share too.
+    // Related alerts have the same sender and share a process with this alert. Ignore init and the
+    // service it started, which unrelated alerts also share.
     let query = Query {
         filter: Filter {
             processes: Some(ProcessFilter {
                 sender: alert.sender.clone(),
-                processes: specific(&alert.processes).to_vec(),
+                processes: strip_shared_ancestors(&alert.processes).to_vec(),
             }),
             ..principal.filter()?
         },
@@ -57,8 +57,8 @@ pub(crate) async fn tree(
     let mut complete = is_complete(&page);
 
     if let Some(id) = alert.incident {
-        // An alert lists only its nearest ancestors, so deeply nested processes may share none. Add
-        // the alerts of the same incident that have the same tree ID.
+        // An alert lists only its nearest ancestors, so deeply nested processes may have none in
+        // common. Also include the incident's alerts with the same tree ID.
         let query = Query {
             filter: incidents::with_ids(principal.filter()?, [id]),
             ..query
@@ -75,17 +75,17 @@ pub(crate) async fn tree(
         page.alerts.dedup_by_key(|alert| alert.cursor);
     }
 
-    // The page has the newest alert first, and the tree is built from the oldest on.
-    let (processes, process_of_alert) =
+    // The page is sorted newest first, but the tree is built oldest first.
+    let (processes, process_indexes) =
         process_tree::build(std::slice::from_ref(&alert), page.alerts.iter().rev());
     Ok(Json(rest::ProcessTree {
         processes,
-        alerted: process_of_alert[0],
+        alerted: process_indexes[0],
         complete,
     }))
 }
 
-/// Returns whether a page has all alerts that match its query.
+/// Returns whether a page contains every alert that matches its query.
 fn is_complete(page: &Page) -> bool {
     page.next_cursor.is_none() && page.missing.is_none()
 }

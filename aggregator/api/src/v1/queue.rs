@@ -1,4 +1,4 @@
-//! `/api/v1/queue`: the incidents that need a decision, whatever their age.
+//! `/api/v1/queue`: incidents awaiting triage, regardless of age.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
@@ -17,37 +17,37 @@ use tiercel_state::{Contributor, Incident, IncidentStatus, Sender, UnixMillis, r
 use tokio::task::spawn_blocking;
 
 use crate::auth::Principal;
-use crate::resources::fair_share::shorten;
-use crate::resources::incidents::{self, Found, Urgency};
-use crate::resources::search::STOPPING;
+use crate::resources::fair_share::truncate;
+use crate::resources::incidents::{self, SearchResult, Urgency};
+use crate::resources::search::SHUTTING_DOWN;
 use crate::resources::{alerts, to_rest};
 use crate::server::consistency::Consistency;
 use crate::server::extract::{Json, UrlQuery};
 use crate::server::query;
 use crate::{Api, ApiError};
 
-/// The default number of groups of each status. A user decides about these before reading more.
+/// Default number of groups per status. Users work through these before loading more.
 const GROUPS_DEFAULT: usize = 50;
-/// Limit for the incidents that all groups together list. It is enough for the same activity on 500
-/// nodes beside 100 other groups, and keeps the response small after a flood.
+/// Maximum number of incidents listed across all groups. This fits one 500-node group plus 100
+/// other groups, while keeping the response small after an alert flood.
 const INCIDENTS_MAX: usize = 600;
-/// Each group may list this many incidents, even if the groups together then exceed their limit.
+/// Every group can list at least this many incidents, even if the total exceeds [`INCIDENTS_MAX`].
 const GROUP_INCIDENTS_MIN: usize = 5;
 
-/// Limits for what a group names. The page of an incident has the rest.
+/// Limits on a group's summary lists. The incident page shows the rest.
 const RULES_MAX: usize = 12;
 const ADDITIONAL_RULES_MAX: usize = 3;
 const ASSIGNEES_MAX: usize = 5;
-/// Limit for the texts that senders choose. A row has no room for longer ones.
+/// Sender-controlled strings are truncated to this length to fit in a table row.
 const TEXT_BYTES_MAX: usize = 160;
 
-/// Limit for the senders whose omitted groups are counted in the response.
+/// Maximum number of senders in the summary of omitted groups.
 const OMITTED_SENDERS_MAX: usize = 5;
 
-/// Parameters in addition to those of a search.
+/// Parameters accepted in addition to the common search parameters.
 #[derive(Debug, Deserialize, JsonSchema)]
 pub(crate) struct QueueQuery {
-    /// Maximum number of open groups, and of acknowledged groups. Default: 50.
+    /// Maximum number of groups per status (open and acknowledged). Default: 50.
     #[schemars(with = "Option<u32>", range(min = 1, max = 1000))]
     limit: Option<String>,
 }
@@ -60,14 +60,14 @@ struct Group<'a> {
     last_at: UnixMillis,
 }
 
-/// One rule in all incidents of a group.
+/// A rule, aggregated across a group's incidents.
 struct GroupRule<'a> {
     name: &'a str,
     priority: Priority,
     incidents: usize,
 }
 
-/// Returns the queue. With search parameters, it has only the incidents with a matching alert.
+/// Returns the queue. Search parameters restrict it to incidents with a matching alert.
 pub(crate) async fn show(
     State(api): State<Arc<Api>>,
     principal: Principal,
@@ -85,18 +85,23 @@ pub(crate) async fn show(
     )?;
     let groups_max = query::parse_limit_or(parameters.limit.as_deref(), GROUPS_DEFAULT)?;
 
-    let is_waiting =
+    let needs_triage =
         |incident: &Incident| incident.needs_decision() && !incident.status.is_closed();
-    let found = incidents::find(&api, &principal, &query, is_waiting).await?;
+    let found = incidents::find(&api, &principal, &query, needs_triage).await?;
 
-    let visible = principal.filter()?;
-    let queue = spawn_blocking(move || describe_queue(&api, &found, groups_max, &visible));
-    Ok(Json(queue.await.map_err(|_| STOPPING)?))
+    let scope_filter = principal.filter()?;
+    let queue = spawn_blocking(move || describe_queue(&api, &found, groups_max, &scope_filter));
+    Ok(Json(queue.await.map_err(|_| SHUTTING_DOWN)?))
 }
 
-/// Arranges the incidents in groups, and reads an example for each group from the alerts that match
-/// `visible`. This function blocks.
-fn describe_queue(api: &Api, found: &Found, groups_max: usize, visible: &Filter) -> rest::Queue {
+/// Groups the incidents and loads an example alert that matches `scope_filter` for each group. This
+/// function blocks.
+fn describe_queue(
+    api: &Api,
+    found: &SearchResult,
+    groups_max: usize,
+    scope_filter: &Filter,
+) -> rest::Queue {
     let open = groups(&found.incidents, IncidentStatus::Open);
     let acknowledged = groups(&found.incidents, IncidentStatus::Acknowledged);
     let open_counts = count(&open);
@@ -105,14 +110,14 @@ fn describe_queue(api: &Api, found: &Found, groups_max: usize, visible: &Filter)
     let mut shown = Vec::new();
     let mut omitted = Vec::new();
     for groups in [&open, &acknowledged] {
-        let shortened = shorten(groups.iter().collect(), groups_max, |group: &&Group<'_>| {
+        let truncated = truncate(groups.iter().collect(), groups_max, |group: &&Group<'_>| {
             group.contributors()
         });
-        shown.extend(shortened.kept);
-        omitted.extend(shortened.omitted);
+        shown.extend(truncated.kept);
+        omitted.extend(truncated.omitted);
     }
 
-    let activities = read_activities(api, &shown, visible);
+    let activities = read_activities(api, &shown, scope_filter);
     let undelivered = incidents::undelivered(api);
     let incidents_max = incidents_per_group(&shown);
     let groups = shown.iter().map(|group| rest::IncidentGroup {
@@ -133,7 +138,7 @@ fn describe_queue(api: &Api, found: &Found, groups_max: usize, visible: &Filter)
     }
 }
 
-/// Returns the groups of the incidents with this status, the most urgent first.
+/// Groups the incidents with this status, most urgent first.
 fn groups(incidents: &[Arc<Incident>], status: IncidentStatus) -> Vec<Group<'_>> {
     let mut by_key: FxHashMap<IncidentGroupKey, Vec<&Incident>> = FxHashMap::default();
     for incident in incidents
@@ -161,8 +166,8 @@ fn count(groups: &[Group<'_>]) -> rest::QueueCounts {
     }
 }
 
-/// Returns the senders with the most of these groups. A group counts for the sender of its first
-/// incident.
+/// Returns the senders with the most groups. Each group is attributed to its first incident's
+/// sender.
 fn count_by_sender(groups: &[&Group<'_>]) -> Vec<rest::OmittedGroups> {
     let mut counts: BTreeMap<&Sender, usize> = BTreeMap::new();
     for group in groups {
@@ -181,7 +186,7 @@ fn count_by_sender(groups: &[&Group<'_>]) -> Vec<rest::OmittedGroups> {
         .collect()
 }
 
-/// Returns how many incidents each group may list. What small groups do not need goes to large ones.
+/// Returns the per-group incident limit. Capacity that small groups don't use goes to larger ones.
 fn incidents_per_group(groups: &[&Group<'_>]) -> usize {
     let listed = |per_group: usize| -> usize {
         let lengths = groups
@@ -195,28 +200,32 @@ fn incidents_per_group(groups: &[&Group<'_>]) -> usize {
         .unwrap_or(GROUP_INCIDENTS_MIN)
 }
 
-/// Returns a short description of the action in each group's example alert, by the ID of that alert.
-/// The queue must work without the history, so an error is only logged. This function blocks.
-fn read_activities(api: &Api, groups: &[&Group<'_>], visible: &Filter) -> HashMap<AlertId, String> {
+/// Returns an activity summary for each group's example alert, keyed by alert ID. Errors are only
+/// logged because the queue must work without the history. This function blocks.
+fn read_activities(
+    api: &Api,
+    groups: &[&Group<'_>],
+    scope_filter: &Filter,
+) -> HashMap<AlertId, String> {
     let ids: Vec<AlertId> = groups.iter().map(|group| group.example()).collect();
     let mut examples = Vec::new();
-    if let Err(error) = api.find_alerts(&ids, visible, &mut examples) {
-        tracing::warn!(error = %Chain(&error), "failed to read the examples of the queue");
+    if let Err(error) = api.find_alerts(&ids, scope_filter, &mut examples) {
+        tracing::warn!(error = %Chain(&error), "failed to read example alerts for the queue");
     }
 
     examples
         .iter()
         .filter_map(|stored| {
             let alert = Alert::from_falco_json(&stored.alert_json).ok()?;
-            Some((stored.alert_id, short(&alert.activity())))
+            Some((stored.alert_id, truncate_text(&alert.activity())))
         })
         .collect()
 }
 
 impl<'a> Group<'a> {
     fn new(mut incidents: Vec<&'a Incident>) -> Self {
-        // An incident with more rules than the others of its group may be an attack among routine
-        // activity, so it comes first.
+        // An incident that triggered more rules than its peers may be an attack hidden in routine
+        // activity, so sort it first.
         incidents.sort_by_key(|incident| {
             let rules = Reverse(incident.rules.len());
             (
@@ -252,8 +261,8 @@ impl<'a> Group<'a> {
             .flat_map(|incident| &incident.contributors)
     }
 
-    /// Returns the alert that stands for the group: the first one of the first rule that needs a
-    /// decision.
+    /// Returns the group's representative alert: the first alert from the first rule that needs
+    /// triage.
     fn example(&self) -> AlertId {
         let incident = self.first();
         let rule = incident
@@ -273,7 +282,7 @@ impl<'a> Group<'a> {
         receivers.into_iter().cloned().collect()
     }
 
-    /// Converts the group for the response, without its activity and its undelivered notifications.
+    /// Converts the group to its REST representation, leaving `activity` and `undelivered` empty.
     fn describe(&self, incidents_max: usize) -> rest::IncidentGroup {
         let all = || self.incidents.iter().copied();
         let assignees: BTreeSet<&str> = all()
@@ -286,7 +295,7 @@ impl<'a> Group<'a> {
             .iter()
             .map(|rule| (rule.name, rule.incidents))
             .collect();
-        let listed = shorten(all().collect(), incidents_max, |incident| {
+        let listed = truncate(all().collect(), incidents_max, |incident| {
             &incident.contributors
         });
         let listed = listed
@@ -311,14 +320,14 @@ impl<'a> Group<'a> {
             first_seen: rfc3339(first_at.unwrap_or_default()),
             last_seen: rfc3339(self.last_at),
             alerts: all().map(|incident| incident.alerts).sum(),
-            findings: all().map(Incident::findings_len).sum(),
+            findings: all().map(Incident::finding_count).sum(),
             undelivered: Vec::new(),
             incidents: listed.collect(),
             total: self.incidents.len(),
         }
     }
 
-    /// Returns the origin of the group, with the number of its locations if there are several.
+    /// Names the group after its origin, with a host or workload count if it spans more than one.
     fn name(&self) -> String {
         let origin = &self.first().origin;
         let locations: BTreeSet<&str> = self
@@ -340,8 +349,8 @@ impl<'a> Group<'a> {
         }
     }
 
-    /// Returns the rules of the first incident in their order, followed by those that only other
-    /// incidents have.
+    /// Returns the first incident's rules in order, followed by any additional rules from the other
+    /// incidents.
     fn rules(&self) -> Vec<GroupRule<'a>> {
         let mut rules = Vec::new();
         let mut indexes: FxHashMap<&str, usize> = FxHashMap::default();
@@ -355,9 +364,9 @@ impl<'a> Group<'a> {
                 });
             }
 
-            let known = &mut rules[index];
-            known.priority = known.priority.most_severe(rule.priority);
-            known.incidents += 1;
+            let entry = &mut rules[index];
+            entry.priority = entry.priority.most_severe(rule.priority);
+            entry.incidents += 1;
         }
         rules
     }
@@ -378,19 +387,19 @@ impl<'a> Group<'a> {
         rest::QueueIncident {
             id: incident.id.to_string(),
             revision: incident.revision,
-            location: short(location(incident)),
+            location: truncate_text(location(incident)),
             priority: to_rest::priority(incident.priority),
             last_seen: rfc3339(incident.last_at),
             additional_rules: additional_rules
                 .into_iter()
                 .take(ADDITIONAL_RULES_MAX)
-                .map(short)
+                .map(truncate_text)
                 .collect(),
         }
     }
 }
 
-/// Returns the [`RULES_MAX`] most severe rules, and keeps their order.
+/// Returns the [`RULES_MAX`] most severe rules in their original order.
 fn describe_most_severe(rules: &[GroupRule<'_>]) -> Vec<rest::QueueRule> {
     let mut indexes: Vec<usize> = (0..rules.len()).collect();
     indexes.sort_by_key(|index| rules[*index].priority);
@@ -401,14 +410,14 @@ fn describe_most_severe(rules: &[GroupRule<'_>]) -> Vec<rest::QueueRule> {
         .into_iter()
         .map(|index| &rules[index])
         .map(|rule| rest::QueueRule {
-            name: short(rule.name),
+            name: truncate_text(rule.name),
             priority: to_rest::priority(rule.priority),
             incidents: rule.incidents,
         })
         .collect()
 }
 
-/// Returns what tells an incident apart from the others of its group.
+/// Returns the label that distinguishes an incident from the rest of its group.
 fn location(incident: &Incident) -> &str {
     let origin = &incident.origin;
     [&origin.host, &origin.name, &origin.user]
@@ -417,7 +426,7 @@ fn location(incident: &Incident) -> &str {
         .map_or("", |text| text)
 }
 
-fn short(text: &str) -> String {
+fn truncate_text(text: &str) -> String {
     if text.len() <= TEXT_BYTES_MAX {
         return text.to_owned();
     }

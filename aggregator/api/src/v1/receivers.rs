@@ -20,33 +20,31 @@ use crate::{Api, ApiError, ReplicatedCounters};
 
 const TEST_RULE: &str = "Tiercel internal: test notification";
 
-/// Permits one test at a time, because receivers often have rate limits.
-static TESTS: Semaphore = Semaphore::const_new(1);
+/// Allows only one test at a time because receivers are often rate-limited.
+static TEST_PERMITS: Semaphore = Semaphore::const_new(1);
 
-/// Lists receivers with their pending notifications and the attempts of this node.
+/// Lists receivers with their pending notifications and this member's delivery attempts.
 pub(crate) async fn list(
     State(api): State<Arc<Api>>,
     UrlQuery(query): UrlQuery<Consistency>,
 ) -> Result<Json<rest::Receivers>, ApiError> {
     query.wait(&api).await?;
 
-    // The receivers from the configuration are completed with their health on this node, and with
-    // their recent deliveries.
-    let mut listed = describe(&api.config.get().receivers, &api.view.replicated_counters());
+    let mut receivers = describe(&api.config.get().receivers, &api.view.replicated_counters());
     let now = api.view.now();
-    let mut delivered = Default::default();
+    let mut deliveries_by_receiver = Default::default();
     api.view
-        .read(&mut |state| delivered = state.deliveries(now));
+        .read(&mut |state| deliveries_by_receiver = state.deliveries(now));
 
     let health = api.view.health();
-    for receiver in &mut listed {
+    for receiver in &mut receivers {
         let component = health
             .components
             .iter()
             .find(|component| component.receiver() == Some(&receiver.name));
         receiver.health = component.map(|component| components::describe(None, component));
 
-        // The replicated state has no errors of archives, so their health provides the last error.
+        // Archive errors aren't replicated, so take the last error from the health status.
         if let Some(health) = &receiver.health
             && receiver.mode != rest::ReceiverMode::Notify
             && health.state != rest::ComponentState::Ok
@@ -55,17 +53,17 @@ pub(crate) async fn list(
             receiver.last_error_at = Some(health.since.clone());
         }
 
-        let Some(deliveries) = delivered.get(&*receiver.name) else {
+        let Some(deliveries) = deliveries_by_receiver.get(&*receiver.name) else {
             continue;
         };
         receiver.delivered = deliveries.trend.iter().sum();
         receiver.trend = deliveries.trend.into();
         receiver.latency_p99_ms = Some(deliveries.latency_p99_ms);
     }
-    Ok(Json(rest::Receivers { receivers: listed }))
+    Ok(Json(rest::Receivers { receivers }))
 }
 
-/// Sends a test notification from this node, and returns the response of the receiver.
+/// Sends a test notification from this member and returns the receiver's response.
 pub(crate) async fn test(
     State(api): State<Arc<Api>>,
     principal: Principal,
@@ -76,26 +74,25 @@ pub(crate) async fn test(
         .receivers
         .get(&name)
         .ok_or_else(|| ApiError::NotFound {
-            message: format!("no notifying receiver `{name}`"),
-            hint: "`tiercelctl receiver list` shows the receivers; archives cannot be tested",
+            message: format!("no notification receiver named `{name}`"),
+            hint: "run `tiercelctl receiver list` to see receiver names; archives cannot be tested",
         })?;
 
-    let _permit = TESTS.try_acquire().map_err(|_| ApiError::Rejected {
+    let _permit = TEST_PERMITS.try_acquire().map_err(|_| ApiError::Rejected {
         message: "another test is in progress".to_owned(),
-        hint: "retry when it has ended".to_owned(),
+        hint: "try again when it finishes".to_owned(),
     })?;
 
     let notification = test_notification(&api, &principal, &name)?;
 
-    // The entry in the audit log has no values before and after the change.
     let change = Change::new("test receiver", &name, "", "");
     audit::record(&api, &principal.author, change).await;
 
-    // The time limit of the receiver itself still applies.
+    // The receiver's own timeout still applies.
     let started = Instant::now();
     let response = notifier.deliver_within(Duration::MAX, &notification).await;
     Ok(Json(rest::ReceiverTest {
-        member: api.node_name.to_string(),
+        member: api.member_name.to_string(),
         delivered: response.is_ok(),
         duration_ms: u64::try_from(started.elapsed().as_millis()).unwrap_or(u64::MAX),
         error: response.as_ref().err().map(ToString::to_string),
@@ -106,7 +103,7 @@ pub(crate) async fn test(
     }))
 }
 
-/// Creates a notification for the receiver `name`, about an invented alert that says who tests it.
+/// Builds a notification for a synthetic alert that names the user running the test.
 fn test_notification(
     api: &Api,
     principal: &Principal,
@@ -117,7 +114,7 @@ fn test_notification(
     };
 
     let author = principal.confirmed_author(api)?;
-    let text = format!("{author} tests the receiver {name}. No action is required.");
+    let text = format!("{author} sent this test notification to {name}. No action is required.");
     let alert = internal_alert(TEST_RULE, Priority::Informational, &text, api.view.now());
     let sender = tiercel_state::Sender::cluster();
     let alert = api
@@ -130,24 +127,25 @@ fn test_notification(
     // The alert is not stored, so it has no sequence number.
     let id = direct_id(&alert, Sequence(0));
     let notification =
-        Notification::about(id, &alert, name.into(), api.view.now()).map_err(|_| failed())?;
+        Notification::for_alert(id, &alert, name.into(), api.view.now()).map_err(|_| failed())?;
 
-    // Without a new key, receivers that detect duplicates would ignore the second test.
+    // Use a fresh key so that receivers don't deduplicate repeated tests.
     Ok(Notification {
         key: Uuid::new_v4(),
         ..notification
     })
 }
 
-/// Converts the receivers for a response: those that notify, then archives, then unavailable ones.
-fn describe(receivers: &Receivers, sums: &ReplicatedCounters) -> Vec<rest::Receiver> {
-    let notifying = receivers.iter().map(|(name, notifier)| {
+/// Converts the receivers to their REST representation: notification receivers first, then
+/// archives, then unavailable receivers.
+fn describe(receivers: &Receivers, totals: &ReplicatedCounters) -> Vec<rest::Receiver> {
+    let notifiers = receivers.iter().map(|(name, notifier)| {
         let stats = notifier.stats();
-        let backlog = sums
+        let backlog = totals
             .backlogs
             .iter()
             .find(|backlog| backlog.receiver.as_ref() == name);
-        let last_error = sums.last_errors.get(name);
+        let last_error = totals.last_errors.get(name);
         rest::Receiver {
             name: name.to_string(),
             kind: receivers.kind(name).to_owned(),
@@ -171,13 +169,13 @@ fn describe(receivers: &Receivers, sums: &ReplicatedCounters) -> Vec<rest::Recei
     });
 
     let archives = receivers.archives().map(|(name, archive)| {
-        let progress = sums.archives.get(name).copied().unwrap_or_default();
+        let progress = totals.archives.get(name).copied().unwrap_or_default();
         rest::Receiver {
             name: name.to_string(),
             kind: receivers.kind(name).to_owned(),
             target: archive.target().to_string(),
             mode: rest::ReceiverMode::Archive,
-            pending: progress.lag(sums.counters.accepted),
+            pending: progress.lag(totals.counters.accepted),
             archived: progress.archived,
             rejected: progress.rejected,
             missed: progress.missed,
@@ -190,5 +188,5 @@ fn describe(receivers: &Receivers, sums: &ReplicatedCounters) -> Vec<rest::Recei
         ..Default::default()
     });
 
-    notifying.chain(archives).chain(unavailable).collect()
+    notifiers.chain(archives).chain(unavailable).collect()
 }

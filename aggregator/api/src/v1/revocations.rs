@@ -1,4 +1,4 @@
-//! `/api/v1/revocations`, and how the certificates of agents, clients and members are revoked.
+//! `/api/v1/revocations`: certificate revocation for agents, clients and members.
 
 use std::sync::Arc;
 
@@ -36,19 +36,20 @@ pub(crate) async fn list(
     Ok(Json(rest::Revocations { revocations }))
 }
 
-/// Fails for a current member, which would remain a voter that nobody talks to. With the Helm chart,
-/// all members share one certificate name, so revoking it would cut off all of them.
+/// Fails if `name` belongs to a current member, because revoking it would leave an unreachable
+/// voter. With the Helm chart, all members share one certificate name, so revoking it would cut
+/// them all off.
 async fn require_former_member(api: &Api, name: &str) -> Result<(), ApiError> {
     api.operations.catch_up().await?;
     let members = api.view.status().members;
-    if let Some(member) = members.iter().find(|known| known.member.name == *name) {
+    if let Some(member) = members.iter().find(|status| status.member.name == *name) {
         let message = format!(
-            "node {} is a member with the certificate of {name}",
-            member.node
+            "member {} still uses the certificate for {name}",
+            member.member_id
         );
         return Err(ApiError::Rejected {
             message,
-            hint: "remove or replace it first".to_owned(),
+            hint: "remove or replace the member first".to_owned(),
         });
     }
     Ok(())
@@ -66,7 +67,7 @@ pub(crate) async fn revoke(
         rest::CertificateRole::Aggregator => Role::Aggregator,
         rest::CertificateRole::Client => Role::Client,
         rest::CertificateRole::Unknown(_) => {
-            let hint = "agent, aggregator or client";
+            let hint = "expected agent, aggregator or client";
             return Err(ApiError::parameter("role", "unknown value", hint));
         }
     };
@@ -74,20 +75,25 @@ pub(crate) async fn revoke(
         require_former_member(&api, name).await?;
     }
 
-    // Creating an identity only checks that the name is valid, so its first argument is arbitrary.
-    let invalid =
-        |error| ApiError::parameter("name", format!("{error}"), "the name in the certificate");
+    // The identity is only constructed to validate the name.
+    let invalid = |error| {
+        ApiError::parameter(
+            "name",
+            format!("{error}"),
+            "use the name from the certificate",
+        )
+    };
     Identity::new("any", role, name).map_err(invalid)?;
     if body.reason.len() > REASON_BYTES_MAX {
         return Err(ApiError::parameter(
             "reason",
             "too long",
-            format!("at most {REASON_BYTES_MAX} bytes"),
+            format!("use at most {REASON_BYTES_MAX} bytes"),
         ));
     }
 
-    // A name is known if the cluster has seen it or has revoked it before. Clients are seen only as
-    // authors in the audit log.
+    // A name is known if the cluster has seen or revoked it before. Clients only appear as audit
+    // log authors.
     let mut is_known = false;
     api.view.read(&mut |state| {
         let client = Author::new(AuthorKind::Certificate, name);
@@ -99,7 +105,7 @@ pub(crate) async fn revoke(
                     || state.audit_log().any(|entry| is_join(&entry.change))
             }
             Role::Client => state.audit_log().any(|entry| entry.author == client),
-            // The audit log has an entry for the removal of a member, which ends with its name.
+            // Removing a member leaves an audit log entry that ends with the member's name.
             Role::Aggregator => state
                 .audit_log()
                 .any(|entry| entry.change.object.ends_with(&format!(" ({name})"))),
@@ -107,12 +113,12 @@ pub(crate) async fn revoke(
         is_known = was_seen || state.revocations().get(role, name).is_some();
     });
 
-    // A misspelt name would revoke nothing, and a stolen certificate would stay valid.
+    // A misspelled name would revoke nothing and leave a stolen certificate valid.
     if !is_known && !body.force {
-        let message = format!("neither the list of agents nor the audit log has the {role} {name}");
+        let message = format!("{role} {name} not found in the agent list or audit log");
         return Err(ApiError::NotFound {
             message,
-            hint: "if the name is right, use --force",
+            hint: "if the name is correct, use --force",
         });
     }
 

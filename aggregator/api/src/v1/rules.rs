@@ -1,4 +1,4 @@
-//! `/api/v1/rules`: the rules of the agents, and how they differ.
+//! `/api/v1/rules`: the rules loaded by agents, and how they vary across the fleet.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -10,17 +10,17 @@ use tiercel_rest as rest;
 use tiercel_state::{Classification, Incident, UnixMillis, rfc3339};
 use tokio::task::spawn_blocking;
 
-use crate::resources::fleet_rules::{DescribedMacro, DescribedRule, Fleet, UsedSet};
+use crate::resources::fleet_rules::{ActiveRuleSet, Fleet, MacroDescription, RuleDescription};
 use crate::resources::incidents;
-use crate::resources::search::STOPPING;
+use crate::resources::search::SHUTTING_DOWN;
 use crate::server::extract::{Json, Path};
 use crate::{Api, ApiError};
 
-/// Limit for the agents that are listed for a definition.
+/// Maximum number of agents listed per definition.
 const AGENTS_MAX: usize = 100;
 
-/// The verdicts about a rule are counted for incidents whose latest alert is at most this old.
-const VERDICTS_MS: u64 = 30 * 24 * 3_600_000;
+/// A rule's verdict counts cover incidents whose latest alert falls within this window.
+const VERDICT_WINDOW_MS: u64 = 30 * 24 * 3_600_000;
 
 pub(crate) async fn list(State(api): State<Arc<Api>>) -> Result<Json<rest::Rules>, ApiError> {
     let list = move || {
@@ -44,7 +44,7 @@ pub(crate) async fn list(State(api): State<Arc<Api>>) -> Result<Json<rest::Rules
             complete,
         }
     };
-    Ok(Json(spawn_blocking(list).await.map_err(|_| STOPPING)?))
+    Ok(Json(spawn_blocking(list).await.map_err(|_| SHUTTING_DOWN)?))
 }
 
 /// Shows a rule with all of its definitions.
@@ -52,34 +52,33 @@ pub(crate) async fn show(
     State(api): State<Arc<Api>>,
     Path(name): Path<String>,
 ) -> Result<Json<rest::RuleDetails>, ApiError> {
-    let wanted = name.clone();
+    let rule_name = name.clone();
     let show = move || {
-        let definitions = definitions(&Fleet::read(&api).sets, &wanted);
-        let (alerts, last_alert_at) = counted(&count_alerts(&api.history), &wanted);
+        let definitions = definitions(&Fleet::read(&api).sets, &rule_name);
+        let (alerts, last_alert_at) = alert_stats(&count_alerts(&api.history), &rule_name);
         rest::RuleDetails {
-            name: wanted,
+            name: rule_name,
             alerts,
             last_alert_at,
             definitions,
         }
     };
-    let details = spawn_blocking(show).await.map_err(|_| STOPPING)?;
+    let details = spawn_blocking(show).await.map_err(|_| SHUTTING_DOWN)?;
 
     if details.definitions.is_empty() {
         return Err(ApiError::NotFound {
-            message: format!("no agent has a rule {name}"),
-            hint: "GET /api/v1/rules shows the names",
+            message: format!("no agent has a rule named {name}"),
+            hint: "use GET /api/v1/rules to list rule names",
         });
     }
     Ok(Json(details))
 }
 
-/// Returns the different definitions of a rule in the rule sets that agents use. The definition
-/// that most agents use comes first. Definitions that differ only in their file and line count as
-/// the same.
-fn definitions(sets: &[UsedSet], name: &str) -> Vec<rest::RuleDefinition> {
-    let mut found: Vec<(&DescribedRule, rest::RuleDefinition)> = Vec::new();
-    for UsedSet {
+/// Returns a rule's distinct definitions across the fleet, most common first. Differences in file
+/// name and line number are ignored.
+fn definitions(sets: &[ActiveRuleSet], name: &str) -> Vec<rest::RuleDefinition> {
+    let mut found: Vec<(&RuleDescription, rest::RuleDefinition)> = Vec::new();
+    for ActiveRuleSet {
         sha256,
         rules,
         macros,
@@ -90,24 +89,22 @@ fn definitions(sets: &[UsedSet], name: &str) -> Vec<rest::RuleDefinition> {
             continue;
         };
 
-        // A definition includes the macros that the rule uses. It is added unless an earlier set
-        // has an equal one.
-        let macros = macros_of(macros, &rule.details.macros);
-        let same = found.iter().position(|(known, definition)| {
+        // Two definitions are only equal if their macros are too.
+        let macros = resolve_macros(macros, &rule.details.macros);
+        let existing = found.iter().position(|(known, definition)| {
             known.info == rule.info && known.details == rule.details && definition.macros == macros
         });
-        let index = same.unwrap_or(found.len());
-        if same.is_none() {
-            found.push((rule, define(rule, macros)));
+        let index = existing.unwrap_or(found.len());
+        if existing.is_none() {
+            found.push((rule, to_definition(rule, macros)));
         }
 
-        // The definition counts all agents of this set, but lists at most `AGENTS_MAX` names.
         let (_, definition) = &mut found[index];
         definition.rules_sha256.push(sha256.to_string());
-        let room = AGENTS_MAX - definition.agents.len();
+        let remaining = AGENTS_MAX - definition.agents.len();
         definition
             .agents
-            .extend(agents.iter().take(room).map(ToString::to_string));
+            .extend(agents.iter().take(remaining).map(ToString::to_string));
         definition.agents_total += agents.len();
     }
 
@@ -119,8 +116,8 @@ fn definitions(sets: &[UsedSet], name: &str) -> Vec<rest::RuleDefinition> {
     definitions
 }
 
-fn define(rule: &DescribedRule, macros: Vec<rest::Macro>) -> rest::RuleDefinition {
-    let DescribedRule {
+fn to_definition(rule: &RuleDescription, macros: Vec<rest::Macro>) -> rest::RuleDefinition {
+    let RuleDescription {
         info,
         details,
         position,
@@ -141,35 +138,35 @@ fn define(rule: &DescribedRule, macros: Vec<rest::Macro>) -> rest::RuleDefinitio
     }
 }
 
-/// Returns the named macros and all macros that they use in turn, sorted by name.
-fn macros_of(all: &BTreeMap<String, DescribedMacro>, names: &[String]) -> Vec<rest::Macro> {
+/// Returns the named macros and their transitive dependencies, sorted by name.
+fn resolve_macros(all: &BTreeMap<String, MacroDescription>, names: &[String]) -> Vec<rest::Macro> {
     let mut found = BTreeMap::new();
     let mut pending: Vec<&String> = names.iter().collect();
     while let Some(name) = pending.pop() {
-        let Some(described) = all.get(name) else {
+        let Some(definition) = all.get(name) else {
             continue;
         };
-        if found.insert(name, described).is_none() {
-            pending.extend(&described.details.macros);
+        if found.insert(name, definition).is_none() {
+            pending.extend(&definition.details.macros);
         }
     }
 
-    let define = |described: &DescribedMacro| rest::Macro {
-        name: described.info.name.clone(),
-        condition: described.info.condition.clone(),
+    let convert = |definition: &MacroDescription| rest::Macro {
+        name: definition.info.name.clone(),
+        condition: definition.info.condition.clone(),
     };
-    found.into_values().map(define).collect()
+    found.into_values().map(convert).collect()
 }
 
 fn summary(name: &str, definitions: &[rest::RuleDefinition], alerts: &AlertCounts) -> rest::Rule {
-    let (alerts, last_alert_at) = counted(alerts, name);
-    let most = definitions.first().cloned().unwrap_or_default();
+    let (alerts, last_alert_at) = alert_stats(alerts, name);
+    let most_common = definitions.first().cloned().unwrap_or_default();
     rest::Rule {
         name: name.to_owned(),
-        priority: most.priority,
-        source: most.source,
-        tags: most.tags,
-        enabled: most.enabled,
+        priority: most_common.priority,
+        source: most_common.source,
+        tags: most_common.tags,
+        enabled: most_common.enabled,
         agents: definitions
             .iter()
             .map(|definition| definition.agents_total)
@@ -181,10 +178,10 @@ fn summary(name: &str, definitions: &[rest::RuleDefinition], alerts: &AlertCount
     }
 }
 
-/// Counts for each rule how its recent incidents were resolved.
+/// Tallies how each rule's recent incidents were resolved.
 fn count_verdicts(api: &Api, rules: &mut BTreeMap<&str, rest::Rule>) {
     let now = api.view.now();
-    let is_recent = |incident: &Incident| now.since_ms(incident.last_at) <= VERDICTS_MS;
+    let is_recent = |incident: &Incident| now.since_ms(incident.last_at) <= VERDICT_WINDOW_MS;
 
     for incident in incidents::select(api, |incident| {
         incident.classification.is_some() && is_recent(incident)
@@ -203,7 +200,7 @@ fn count_verdicts(api: &Api, rules: &mut BTreeMap<&str, rest::Rule>) {
     }
 }
 
-/// Number of alerts by rule, and when the last one was received.
+/// The alert count and latest arrival time for each rule.
 type AlertCounts = BTreeMap<String, (u64, UnixMillis)>;
 
 fn count_alerts(history: &History) -> AlertCounts {
@@ -216,7 +213,7 @@ fn count_alerts(history: &History) -> AlertCounts {
     counts
 }
 
-fn counted(counts: &AlertCounts, name: &str) -> (u64, Option<String>) {
+fn alert_stats(counts: &AlertCounts, name: &str) -> (u64, Option<String>) {
     counts.get(name).map_or((0, None), |(alerts, last_at)| {
         (*alerts, Some(rfc3339(*last_at)))
     })

@@ -1,4 +1,4 @@
-//! `/api/v1/histogram` and `/api/v1/facets`: count the results of a search.
+//! `/api/v1/histogram` and `/api/v1/facets`: aggregations over search results.
 
 use std::sync::Arc;
 
@@ -9,37 +9,37 @@ use tiercel_history::FacetQuery;
 use tiercel_rest as rest;
 
 use crate::auth::Principal;
-use crate::resources::search::{add_incidents, end, run};
+use crate::resources::search::{add_incidents, end_time, run};
 use crate::server::extract::{Json, UrlQuery};
 use crate::server::query;
 use crate::{Api, ApiError};
 
-/// Default number of steps in a histogram: one for each eight pixels of a wide page.
+/// Default number of histogram buckets: one per eight pixels on a wide page.
 const STEPS_DEFAULT: u64 = 180;
 
-/// Limit for the steps in a histogram.
+/// Maximum number of histogram buckets.
 const STEPS_MAX: u64 = 1_000;
 
-/// Default number of values of a facet.
+/// Default number of values per facet.
 const TOP_DEFAULT: usize = 5;
 
-/// Limit for the values of a facet.
+/// Maximum number of values per facet.
 const TOP_MAX: usize = 1_000;
 
-/// Limit for the fields in one request.
+/// Maximum number of facet fields per request.
 const FIELDS_MAX: usize = 20;
 
-/// Parameters of a histogram.
+/// Histogram parameters.
 #[derive(Debug, Deserialize, JsonSchema)]
 pub(crate) struct HistogramParameters {
-    /// Maximum number of steps.
+    /// Maximum number of buckets.
     steps: Option<u64>,
-    /// Whether to compare with the previous days.
+    /// Whether to include a baseline from previous days.
     #[serde(default)]
     baseline: bool,
 }
 
-/// Counts alerts over time. Without `since`, the histogram begins with the oldest alert.
+/// Counts alerts over time. Without `since`, the histogram starts at the oldest alert.
 pub(crate) async fn histogram(
     State(api): State<Arc<Api>>,
     principal: Principal,
@@ -50,7 +50,7 @@ pub(crate) async fn histogram(
     let query = query::parse(pairs, &["steps", "baseline"], now, principal.scope()?)?;
     let HistogramParameters { steps, baseline } = parameters;
     let steps = steps.unwrap_or(STEPS_DEFAULT).clamp(1, STEPS_MAX);
-    let until = end(&api, &query, now);
+    let until = end_time(&api, &query, now);
 
     let histogram = run(&api, query, move |history, query| {
         history.histogram(query, until, steps, baseline)
@@ -59,19 +59,19 @@ pub(crate) async fn histogram(
     Ok(Json(histogram))
 }
 
-/// Parameters of facets. `field` can be repeated.
+/// Facet parameters. `field` can be repeated.
 #[derive(Debug, Default, JsonSchema)]
 pub(crate) struct FacetParameters {
-    /// Fields whose values are counted.
+    /// Fields to count values for.
     #[schemars(length(min = 1, max = FIELDS_MAX))]
     field: Vec<String>,
-    /// Another field whose values are counted for each value.
+    /// A second field to break down each value by.
     #[schemars(with = "Option<String>")]
     by: String,
-    /// Only values that begin with this text.
+    /// Only values with this prefix.
     #[schemars(with = "Option<String>")]
     prefix: String,
-    /// Maximum number of values of each field.
+    /// Maximum number of values per field.
     #[schemars(with = "Option<u32>", range(min = 1, max = TOP_MAX))]
     top: String,
 }
@@ -92,7 +92,7 @@ impl<'de> Deserialize<'de> for FacetParameters {
     }
 }
 
-/// Counts alerts by the values of fields.
+/// Counts alerts by field value.
 pub(crate) async fn facets(
     State(api): State<Arc<Api>>,
     principal: Principal,
@@ -106,18 +106,23 @@ pub(crate) async fn facets(
         api.view.now(),
         scope,
     )?;
-    let wanted = parse_facets(parameters)?;
+    let facet_query = parse_facets(parameters)?;
 
-    let counted: Vec<String> = wanted.fields.iter().chain(&wanted.by).cloned().collect();
-    add_incidents(&api, &mut query, &counted);
+    let facet_fields: Vec<String> = facet_query
+        .fields
+        .iter()
+        .chain(&facet_query.by)
+        .cloned()
+        .collect();
+    add_incidents(&api, &mut query, &facet_fields);
     let facets = run(&api, query, move |history, query| {
-        history.facets(query, &wanted)
+        history.facets(query, &facet_query)
     })
     .await?;
     Ok(Json(facets))
 }
 
-/// Validates the parameters of a request for facets. An empty `by` or `top` counts as not given.
+/// Validates facet parameters. An empty `by` or `top` is treated as unset.
 fn parse_facets(parameters: FacetParameters) -> Result<FacetQuery, ApiError> {
     let FacetParameters {
         field: fields,
@@ -127,10 +132,10 @@ fn parse_facets(parameters: FacetParameters) -> Result<FacetQuery, ApiError> {
     } = parameters;
 
     if !(1..=FIELDS_MAX).contains(&fields.len()) {
-        let hint = format!("1 to {FIELDS_MAX} fields, such as field=rule&field=hostname");
+        let hint = format!("specify 1 to {FIELDS_MAX} fields, such as field=rule&field=hostname");
         return Err(ApiError::parameter(
             "field",
-            format!("given {} times", fields.len()),
+            format!("specified {} times", fields.len()),
             hint,
         ));
     }
@@ -153,7 +158,7 @@ fn parse_facets(parameters: FacetParameters) -> Result<FacetQuery, ApiError> {
         ApiError::parameter(
             "top",
             "invalid number",
-            format!("a number from 1 to {TOP_MAX}"),
+            format!("expected a number from 1 to {TOP_MAX}"),
         )
     })?;
 

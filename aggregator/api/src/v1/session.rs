@@ -18,7 +18,7 @@ use crate::server::endpoint::WithCookie;
 use crate::server::extract::{Json, UrlQuery};
 use crate::{Api, ApiError};
 
-/// Starts a session with a password.
+/// Logs in with a password.
 pub(crate) async fn log_in(
     State(api): State<Arc<Api>>,
     request: Parts,
@@ -30,15 +30,15 @@ pub(crate) async fn log_in(
         new_password,
     } = login;
     if let Some(new_password) = new_password {
-        let proved = verify_password(&api, &request, &name, password).await?;
-        return replace_password(&api, &request, &name, proved, new_password).await;
+        let verified_login = verify_password(&api, &request, &name, password).await?;
+        return replace_password(&api, &request, &name, verified_login, new_password).await;
     }
 
     let method = verify_login(&api, &request, &name, password).await?;
     start_session(&api, &name, method).await
 }
 
-/// Sets a password with a one-time link, and starts a session.
+/// Sets a password using a one-time link and starts a session.
 pub(crate) async fn log_in_with_link(
     State(api): State<Arc<Api>>,
     request: Parts,
@@ -47,13 +47,13 @@ pub(crate) async fn log_in_with_link(
     let rest::Secret(link) = login.link;
     api.operations.catch_up().await?;
 
-    let (name, proved) = verify_link(&api, &link).ok_or(ApiError::LoginFailed {
-        message: "the link is invalid, used or expired",
+    let (name, verified_login) = verify_link(&api, &link).ok_or(ApiError::LoginFailed {
+        message: "the link is invalid, expired or already used",
     })?;
-    replace_password(&api, &request, &name, proved, login.password).await
+    replace_password(&api, &request, &name, verified_login, login.password).await
 }
 
-/// Returns the name and the login method of the user to whom a valid one-time link belongs.
+/// Verifies a one-time link and returns its user's name and login method.
 fn verify_link(api: &Api, link: &str) -> Option<(Text, LoginMethod)> {
     let now = api.view.now();
     let (name, secret) = parse_secret(link)?;
@@ -66,7 +66,7 @@ fn verify_link(api: &Api, link: &str) -> Option<(Text, LoginMethod)> {
     is_valid.then_some((name, login))
 }
 
-/// Changes the password of the user who sends the request.
+/// Changes the caller's password.
 pub(crate) async fn change_password(
     State(api): State<Arc<Api>>,
     principal: Principal,
@@ -74,11 +74,11 @@ pub(crate) async fn change_password(
     Json(change): Json<rest::PasswordChange>,
 ) -> Result<WithCookie<rest::Session>, ApiError> {
     let name = principal.user()?;
-    let proved = verify_password(&api, &request, name, change.current_password).await?;
-    replace_password(&api, &request, name, proved, change.password).await
+    let verified_login = verify_password(&api, &request, name, change.current_password).await?;
+    replace_password(&api, &request, name, verified_login, change.password).await
 }
 
-/// Shows who sends the request, and with which permissions.
+/// Returns the caller's identity and permissions.
 pub(crate) async fn show(
     State(api): State<Arc<Api>>,
     principal: Principal,
@@ -86,19 +86,19 @@ pub(crate) async fn show(
     Ok(Json(describe(&api, &principal)))
 }
 
-/// Which sessions end.
+/// Logout options.
 #[derive(Debug, Clone, Copy, Deserialize, JsonSchema)]
-pub(crate) struct LogOut {
-    /// End all sessions of the user.
+pub(crate) struct LogoutQuery {
+    /// Whether to end all of the user's sessions.
     #[serde(default)]
     everywhere: bool,
 }
 
-/// Ends the session on every member.
+/// Ends the session cluster-wide.
 pub(crate) async fn log_out(
     State(api): State<Arc<Api>>,
     principal: Principal,
-    UrlQuery(parameters): UrlQuery<LogOut>,
+    UrlQuery(parameters): UrlQuery<LogoutQuery>,
 ) -> Result<WithCookie<rest::Empty>, ApiError> {
     let user = principal.user()?.clone();
     let session = principal.secret.filter(|_| !parameters.everywhere);
@@ -107,13 +107,12 @@ pub(crate) async fn log_out(
     Ok(WithCookie(rest::Empty {}, set_session_cookie(None)))
 }
 
-/// Sets a new password and starts a session. `proved` is the login method that the user has just
-/// passed.
+/// Sets a new password and starts a session.
 async fn replace_password(
     api: &Api,
     request: &Parts,
     name: &str,
-    proved: LoginMethod,
+    verified_login: LoginMethod,
     password: rest::Secret,
 ) -> Result<WithCookie<rest::Session>, ApiError> {
     let address = api.auth.client_address(request);
@@ -122,7 +121,7 @@ async fn replace_password(
 
     let change = AccountChange::SetLogin {
         user: name.into(),
-        proved: Some(proved),
+        credential: Some(verified_login),
         login: login.clone(),
     };
     api.view
@@ -134,17 +133,17 @@ async fn replace_password(
     start_session(api, name, login).await
 }
 
-/// Creates a session for a user who has proved a login method, and returns it with its cookie.
+/// Creates a session for an authenticated user and returns it with its cookie.
 async fn start_session(
     api: &Api,
     name: &str,
-    proved: LoginMethod,
+    verified_login: LoginMethod,
 ) -> Result<WithCookie<rest::Session>, ApiError> {
-    // The browser gets `secret` as its cookie. The cluster stores only its hash, `session`.
+    // The secret goes in the cookie. The cluster stores only its hash.
     let (secret, session) = new_secret(name);
     let change = AccountChange::LogIn {
         user: name.into(),
-        proved,
+        credential: verified_login,
         session,
     };
     let author = Author::new(AuthorKind::User, name);
@@ -152,7 +151,7 @@ async fn start_session(
         .apply_user_action(author.clone(), UserAction::ChangeAccount(change))
         .await??;
 
-    // Wait until this node has applied the login, before reading the role and scope of the user.
+    // Wait for this member to apply the login before reading the user's role and scope.
     api.operations.catch_up().await?;
     let access = read_user(api, name, |user| Some(user.access.clone())).unwrap_or_default();
     tracing::info!(user = name, "logged in");
@@ -171,9 +170,10 @@ async fn start_session(
 
 fn describe(api: &Api, principal: &Principal) -> rest::Session {
     let Principal { author, access, .. } = principal;
-    let permissions = Permission::all()
-        .filter(|permission| *permission != Permission::Public && principal.permits(*permission));
-    let at_provider = principal
+    let permissions = Permission::all().filter(|permission| {
+        *permission != Permission::Public && principal.has_permission(*permission)
+    });
+    let oidc_name = principal
         .user()
         .ok()
         .and_then(|name| read_user(api, name, |user| Some(user.oidc()?.name.clone())));
@@ -181,7 +181,7 @@ fn describe(api: &Api, principal: &Principal) -> rest::Session {
     rest::Session {
         kind: to_rest::author_kind(author.kind),
         name: author.name.to_string(),
-        display_name: at_provider.as_ref().unwrap_or(&author.name).to_string(),
+        display_name: oidc_name.as_ref().unwrap_or(&author.name).to_string(),
         role: to_rest::role(access.role),
         permissions: permissions
             .map(|permission| permission.name().to_owned())

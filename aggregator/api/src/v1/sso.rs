@@ -1,4 +1,4 @@
-//! `/api/v1/login`: ways to log in, and login with OpenID Connect.
+//! `/api/v1/login`: login options and OpenID Connect.
 
 use std::sync::Arc;
 
@@ -13,37 +13,37 @@ use tiercel_rest as rest;
 use tiercel_state::{AccountChange, Author, AuthorKind, UserAction};
 
 use crate::auth::{
-    Oidc, OidcLogin, SsoRefusal, cookie, new_oidc_name, new_secret, set_session_cookie,
+    Oidc, OidcLogin, SsoRejection, cookie, new_oidc_name, new_secret, set_session_cookie,
 };
 use crate::server::endpoint::Redirect;
 use crate::server::extract::{Json, UrlQuery};
 use crate::{Api, ApiError};
 
-/// The cookie that holds a login in progress. Unlike the session cookie it has `SameSite=Lax`,
-/// because the browser must send it when the provider redirects the user back.
+/// Holds the state of an in-progress login. Unlike the session cookie, it uses `SameSite=Lax`
+/// because the browser must send it when the provider redirects back.
 const LOGIN_COOKIE: &str = "__Host-tiercel-login";
 
-/// Where to continue after the login.
+/// Query parameters for starting a login.
 #[derive(Debug, Deserialize, JsonSchema)]
-pub(crate) struct Start {
-    /// Path of the web UI.
+pub(crate) struct StartQuery {
+    /// Web UI path to return to after login.
     r#return: Option<String>,
 }
 
-/// What the provider returns.
+/// Query parameters sent by the provider.
 #[derive(Debug, Deserialize, JsonSchema)]
 pub(crate) struct Callback {
-    /// Value from the request to the provider.
+    /// The `state` value from the authorization request.
     #[serde(default)]
     state: String,
     /// Authorization code.
     #[serde(default)]
     code: String,
-    /// Why the provider has rejected the login.
+    /// The provider's error code if it rejected the login.
     error: Option<String>,
 }
 
-/// Lists the ways to log in.
+/// Lists the available login methods.
 pub(crate) async fn options(
     State(api): State<Arc<Api>>,
 ) -> Result<Json<rest::LoginOptions>, ApiError> {
@@ -52,10 +52,10 @@ pub(crate) async fn options(
     }))
 }
 
-/// Sends the browser to the provider.
+/// Redirects the browser to the provider.
 pub(crate) async fn start(
     State(api): State<Arc<Api>>,
-    UrlQuery(start): UrlQuery<Start>,
+    UrlQuery(start): UrlQuery<StartQuery>,
 ) -> Result<Redirect, ApiError> {
     let (oidc, base) = provider(&api)?;
     match oidc.start(&base, start.r#return).await {
@@ -69,7 +69,7 @@ pub(crate) async fn start(
                 cookies: vec![cookie],
             })
         }
-        Err(error) => Ok(failed(&base, &error)),
+        Err(error) => Ok(error_redirect(&base, &error)),
     }
 }
 
@@ -83,12 +83,12 @@ pub(crate) async fn finish(
     let login = cookie(&request.headers, LOGIN_COOKIE).and_then(OidcLogin::from_cookie);
     match log_in(&api, oidc, &base, login, &callback).await {
         Ok(redirect) => Ok(redirect),
-        Err(error) => Ok(failed(&base, &error)),
+        Err(error) => Ok(error_redirect(&base, &error)),
     }
 }
 
-/// Finishes a single sign-on when the provider sends the browser back. Creates a session, and
-/// redirects to the page where the login began. `login` is what the browser has kept since then.
+/// Handles the provider's callback by creating a session and redirecting to the page where the
+/// login started. `login` comes from the login cookie.
 async fn log_in(
     api: &Api,
     oidc: &Oidc,
@@ -97,31 +97,31 @@ async fn log_in(
     callback: &Callback,
 ) -> anyhow::Result<Redirect> {
     if let Some(error) = &callback.error {
-        // Anybody can send this text, so it is escaped: it must not look like further log lines.
-        let error = anyhow::anyhow!("the provider reports: {error:?}");
-        return Err(error.context(SsoRefusal::Denied));
+        // Anyone can send this string, so escape it to prevent log injection.
+        let error = anyhow::anyhow!("the provider returned an error: {error:?}");
+        return Err(error.context(SsoRejection::Denied));
     }
     let login = login
-        .context("the browser has not started this login, or more than 10 minutes ago")
-        .context(SsoRefusal::Expired)?;
+        .context("the login was not started in this browser or is more than 10 minutes old")
+        .context(SsoRejection::Expired)?;
     let location = format!("{}{}", base.as_str().trim_end_matches('/'), login.return_to);
     let (identity, access) = oidc
         .finish(base, login, &callback.state, &callback.code)
         .await?;
 
-    // A returning user keeps the name from the first login.
+    // Returning users keep the name from their first login.
     api.operations.catch_up().await?;
-    let mut known = None;
+    let mut existing = None;
     api.view.read(&mut |state| {
-        known = state
+        existing = state
             .users()
-            .find(|(_, user)| user.is(&identity))
+            .find(|(_, user)| user.has_identity(&identity))
             .map(|(name, _)| name.clone())
     });
-    let user = known.unwrap_or_else(|| new_oidc_name(&identity.name));
+    let user = existing.unwrap_or_else(|| new_oidc_name(&identity.name));
 
-    // The browser gets `secret` as its cookie. The cluster stores only its hash, `session`, and
-    // adds the user at the first login.
+    // The secret goes in the cookie. The cluster stores only its hash and creates the user on first
+    // login.
     let (secret, session) = new_secret(&user);
     let author = Author::new(AuthorKind::User, user.clone());
     let change = AccountChange::LogInWithOidc {
@@ -136,29 +136,29 @@ async fn log_in(
         .await?;
     result
         .with_context(|| format!("user {user} is disabled or cannot be added"))
-        .context(SsoRefusal::Disabled)?;
+        .context(SsoRejection::Disabled)?;
 
     tracing::info!(user = &*user, "logged in with OpenID Connect");
     Ok(Redirect {
         location,
-        cookies: vec![set_session_cookie(Some(&secret)), remove_login()],
+        cookies: vec![set_session_cookie(Some(&secret)), clear_login_cookie()],
     })
 }
 
-/// Returns to the login page. The page shows the kind of the reason, and the log has the details.
-fn failed(base: &Url, error: &anyhow::Error) -> Redirect {
-    tracing::warn!(error = %Chain(&**error), "login with OpenID Connect failed");
+/// Redirects to the login page with an error code. The details are only logged.
+fn error_redirect(base: &Url, error: &anyhow::Error) -> Redirect {
+    tracing::warn!(error = %Chain(&**error), "OpenID Connect login failed");
     Redirect {
-        location: format!("{base}login#error={}", SsoRefusal::code_of(error)),
-        cookies: vec![remove_login()],
+        location: format!("{base}login#error={}", SsoRejection::error_code(error)),
+        cookies: vec![clear_login_cookie()],
     }
 }
 
-fn remove_login() -> String {
+fn clear_login_cookie() -> String {
     format!("{LOGIN_COOKIE}=; Path=/; Secure; HttpOnly; SameSite=Lax; Max-Age=0")
 }
 
-/// Returns the provider and `external_url` with a final slash.
+/// Returns the provider and `external_url` with a trailing slash.
 fn provider(api: &Api) -> Result<(&Oidc, Url), ApiError> {
     let url = api
         .config

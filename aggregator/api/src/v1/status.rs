@@ -1,4 +1,4 @@
-//! `GET /api/v1/status`, `/counters`, and the health checks of load balancers.
+//! `GET /api/v1/status`, `/counters` and load balancer health checks.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -22,32 +22,32 @@ use crate::server::extract::{Json, UrlQuery};
 use crate::server::readiness;
 use crate::{Api, ApiError, Rejection, ReplicatedCounters};
 
-/// Returns the status of the node, its cluster and its history. Never waits for the leader.
+/// Returns the status of this member, its cluster and its history. Never waits for the leader.
 pub(crate) async fn status(
     State(api): State<Arc<Api>>,
     principal: Principal,
 ) -> Result<Json<Status>, ApiError> {
     let status = api.view.status();
-    let not_ready = readiness::fault(&*api.view);
+    let not_ready = readiness::unready_reason(&*api.view);
     let local_member = LocalMember {
-        id: status.node,
-        name: api.node_name.to_string(),
+        id: status.member_id,
+        name: api.member_name.to_string(),
         version: env!("CARGO_PKG_VERSION").to_owned(),
     };
     let role = to_rest::raft_role(status.role);
     let ready = not_ready.is_none();
     let health = api.view.health();
     let components = health
-        .components_of_cluster(status.node)
+        .all_components(status.member_id)
         .into_iter()
-        .map(|(node, component)| describe(node, component));
+        .map(|(member_id, component)| describe(member_id, component));
 
     if !principal.access.scope.is_empty() {
-        // A user with a scope sees only which kinds of components have a problem. The names of
-        // receivers, the reasons and the other values are about the whole cluster.
+        // Scoped users only see which kinds of components are unhealthy. Receiver names, reasons
+        // and the remaining fields are cluster-wide information.
         let components = components
             .filter(|component| component.state != ComponentState::Ok)
-            .map(without_details)
+            .map(redact)
             .collect();
         return Ok(Json(Status {
             member: local_member,
@@ -61,20 +61,23 @@ pub(crate) async fn status(
 
     let history = api.history.stats();
     let members = status.members.into_iter().map(|member| Member {
-        id: member.node,
+        id: member.member_id,
         name: member.member.name,
         raft: member.member.raft,
         ingest: member.member.ingest,
         voter: member.is_voter,
-        leader: status.leader == Some(member.node),
+        leader: status.leader == Some(member.member_id),
         match_index: member.match_index,
     });
-    let joining = status.joining.iter().map(|(node, member)| JoiningMember {
-        id: *node,
-        name: member.name.to_string(),
-        raft: member.raft.to_string(),
-        ingest: member.ingest.to_string(),
-    });
+    let joining = status
+        .joining
+        .iter()
+        .map(|(member_id, member)| JoiningMember {
+            id: *member_id,
+            name: member.name.to_string(),
+            raft: member.raft.to_string(),
+            ingest: member.ingest.to_string(),
+        });
 
     Ok(Json(Status {
         member: local_member,
@@ -100,19 +103,19 @@ pub(crate) async fn status(
             evicted: history.evicted_records,
             top_sender: history.top_sender.as_ref().map(sender),
         },
-        counters: counters_of(&api.view.replicated_counters(), status.applied_index),
+        counters: describe_counters(&api.view.replicated_counters(), status.applied_index),
         rejected_alerts: api
             .inputs
             .latest_rejections()
             .into_iter()
-            .map(rejected)
+            .map(describe_rejection)
             .collect(),
         components: components.collect(),
     }))
 }
 
-/// Removes the reason from a component, and the part of its name after the kind.
-fn without_details(component: Component) -> Component {
+/// Hides a component's reason and reduces its name to its kind.
+fn redact(component: Component) -> Component {
     let kind = component
         .name
         .split('/')
@@ -126,7 +129,7 @@ fn without_details(component: Component) -> Component {
     }
 }
 
-fn rejected((at, sender, rejection): (UnixMillis, Text, Rejection)) -> RejectedAlert {
+fn describe_rejection((at, sender, rejection): (UnixMillis, Text, Rejection)) -> RejectedAlert {
     RejectedAlert {
         at: rfc3339(at),
         sender: sender.to_string(),
@@ -138,13 +141,13 @@ fn rejected((at, sender, rejection): (UnixMillis, Text, Rejection)) -> RejectedA
     }
 }
 
-/// Returns the counters of the cluster.
+/// Returns the cluster-wide counters.
 pub(crate) async fn counters(
     State(api): State<Arc<Api>>,
     UrlQuery(query): UrlQuery<Consistency>,
 ) -> Result<Json<Counters>, ApiError> {
     query.wait(&api).await?;
-    Ok(Json(counters_of(
+    Ok(Json(describe_counters(
         &api.view.replicated_counters(),
         api.view.status().applied_index,
     )))
@@ -157,15 +160,15 @@ pub(crate) async fn healthz() -> impl IntoResponse {
 
 /// Readiness check.
 pub(crate) async fn readyz(State(api): State<Arc<Api>>, url: axum::http::Uri) -> Response {
-    readiness::answer(&*api.view, &url)
+    readiness::respond(&*api.view, &url)
 }
 
-/// Converts the counters for a response. `accepted` is the sum of `notified` and all values of
-/// `suppressed`. The parts of `routed` and of `notifications` add up to their totals too.
-fn counters_of(sums: &ReplicatedCounters, applied_index: Option<u64>) -> Counters {
-    let counters = &sums.counters;
+/// Converts the counters to their REST representation. `accepted` equals `notified` plus all
+/// `suppressed` values. The `routed` and `notifications` breakdowns also sum to their totals.
+fn describe_counters(totals: &ReplicatedCounters, applied_index: Option<u64>) -> Counters {
+    let counters = &totals.counters;
     Counters {
-        as_of: rfc3339(sums.as_of),
+        as_of: rfc3339(totals.as_of),
         applied_index,
         accepted: counters.accepted,
         retransmitted: counters.retransmitted,
@@ -181,7 +184,7 @@ fn counters_of(sums: &ReplicatedCounters, applied_index: Option<u64>) -> Counter
         ),
         rejected_batches: by_name(counters.rejected_batches()),
         routed: by_name(
-            [("total", counters.routed), ("waiting", sums.waiting)]
+            [("total", counters.routed), ("waiting", totals.waiting)]
                 .into_iter()
                 .chain(counters.routed_by_outcome()),
         ),
@@ -194,9 +197,9 @@ fn counters_of(sums: &ReplicatedCounters, applied_index: Option<u64>) -> Counter
                     .iter()
                     .map(|(reason, count)| (reason.name(), *count)),
             ),
-            cancelled: counters.cancelled,
+            canceled: counters.canceled,
             resent: counters.resent,
-            pending: sums
+            pending: totals
                 .backlogs
                 .iter()
                 .map(|backlog| backlog.pending + backlog.sending)
@@ -205,7 +208,7 @@ fn counters_of(sums: &ReplicatedCounters, applied_index: Option<u64>) -> Counter
             retries: counters.retries,
             result_unknown: counters.result_unknown,
         },
-        imbalance: sums.imbalance,
+        imbalance: totals.imbalance,
     }
 }
 

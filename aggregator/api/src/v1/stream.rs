@@ -1,8 +1,8 @@
-//! `GET /api/v1/stream`: new alerts and changed incidents as server-sent events.
+//! `GET /api/v1/stream`: new alerts and incident updates as server-sent events.
 //!
-//! There are no queues: each stream has a position in the log, and reads what follows it from the
-//! history and the replicated state. So a slow client needs no memory, and every member can
-//! continue the stream of another one.
+//! Events aren't queued. Each stream tracks a log position and reads newer events from the history
+//! and the replicated state, so slow clients need no buffering and a stream can resume on any
+//! member.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
@@ -37,18 +37,16 @@ const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// How often the status is computed.
 const STATUS_INTERVAL: Duration = Duration::from_secs(5);
 
-/// Proxies close connections without data, many of them after 30 s.
+/// Proxies close idle connections, often after 30 seconds.
 const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(15);
 
-/// A stream ends after this time. The browser connects again, and its permissions are checked
-/// again.
-const STREAM_TIME_MAX: Duration = Duration::from_secs(15 * 60);
+/// Maximum stream lifetime. The browser then reconnects, which rechecks its permissions.
+const STREAM_LIFETIME_MAX: Duration = Duration::from_secs(15 * 60);
 
-/// Limit for the alerts that a stream reads at once. A client that is further behind reads the
-/// lists again.
+/// Maximum number of alerts read per poll. A client that falls further behind must reload.
 const ALERTS_MAX: usize = 5_000;
 
-/// A response with server-sent events.
+/// A server-sent events response.
 pub(crate) struct Events(Body);
 
 impl IntoResponse for Events {
@@ -56,7 +54,7 @@ impl IntoResponse for Events {
         let headers = [
             ("content-type", "text/event-stream"),
             ("cache-control", "no-store"),
-            // Without this header, nginx holds events back until its buffer is full.
+            // Otherwise, nginx holds events until its buffer fills.
             ("x-accel-buffering", "no"),
         ];
         (headers, self.0).into_response()
@@ -69,17 +67,17 @@ impl Describe for Result<Events, ApiError> {
     }
 }
 
-/// Sends events from `after`, or from now on. Parameters of a search select alerts; incidents are
-/// always sent, except to users with a scope.
+/// Streams events starting at `after`, or from now if it is omitted. Search parameters only filter
+/// alerts. Incidents are always sent, except to scoped users.
 pub(crate) async fn stream(
     State(api): State<Arc<Api>>,
     principal: Principal,
     request: Parts,
     UrlQuery(mut pairs): UrlQuery<Vec<(String, String)>>,
 ) -> Result<Events, ApiError> {
-    let permit = api.streams.acquire(principal.author.person())?;
+    let permit = api.streams.acquire(principal.author.username())?;
 
-    // `after` is a position of the stream here, so it is removed before the search is parsed.
+    // Here `after` is a stream position, so remove it before parsing the search.
     let after = pairs
         .extract_if(.., |(name, _)| *name == "after")
         .next()
@@ -89,12 +87,15 @@ pub(crate) async fn stream(
         ..query::parse(pairs, &[], api.view.now(), principal.scope()?)?
     };
 
-    // A browser sends this header when it connects again.
-    let last = request
+    // Browsers send this header when they reconnect.
+    let last_event_id = request
         .headers
         .get("last-event-id")
         .and_then(|id| id.to_str().ok());
-    let position = match last.or(after.as_deref()).filter(|text| !text.is_empty()) {
+    let position = match last_event_id
+        .or(after.as_deref())
+        .filter(|text| !text.is_empty())
+    {
         Some(text) => Position::parse(text, &api)?,
         None => Position::current(&api),
     };
@@ -136,12 +137,12 @@ impl Batch {
     fn add(&mut self, event: &'static str, data: &impl Serialize) {
         self.0.push((
             event,
-            serde_json::to_string(data).expect("a document has text keys"),
+            serde_json::to_string(data).expect("document keys should be strings"),
         ));
     }
 
-    /// Formats the batch as server-sent events. Only the last event gets an ID, so a client that is
-    /// disconnected in the middle receives the whole batch again.
+    /// Formats the batch as server-sent events. Only the last event gets an ID, so a client that
+    /// disconnects mid-batch receives the whole batch again.
     fn render(self, position: Position) -> String {
         let mut text = String::new();
         let last = self.0.len() - 1;
@@ -152,7 +153,7 @@ impl Batch {
                 String::new()
             };
             write!(text, "event: {event}\n{id}data: {data}\n\n")
-                .expect("writing to a string does not fail");
+                .expect("writing to a String cannot fail");
         }
         text
     }
@@ -163,7 +164,7 @@ impl Reader {
     async fn next(mut self) -> Option<(Result<Bytes, Infallible>, Self)> {
         loop {
             if self.api.streams.is_closed()
-                || self.started_at.elapsed() > STREAM_TIME_MAX
+                || self.started_at.elapsed() > STREAM_LIFETIME_MAX
                 || !self.principal.is_valid(&self.api)
             {
                 return None;
@@ -183,14 +184,13 @@ impl Reader {
         }
     }
 
-    /// Returns the events since the position of the stream, and advances that position. If there
-    /// are too many events, they are skipped. The event `reload` tells the client that it has
-    /// missed some, because they were skipped or because the history has a gap.
+    /// Returns new events and advances the stream position. Emits `reload` if the client missed
+    /// events, either because there were too many or because the history has a gap.
     async fn read(&mut self) -> Result<Batch, ApiError> {
         let mut batch = Batch::default();
         if self.api.history.head() > self.position.alerts {
             let Some(page) = self.new_alerts().await? else {
-                return Ok(self.skip());
+                return Ok(self.skip_to_latest());
             };
             if page.missing.is_some() {
                 batch.add("reload", &rest::Empty {});
@@ -199,16 +199,15 @@ impl Reader {
             self.position.alerts = page.head.max(self.position.alerts);
         }
 
-        // Incidents and the status are about all alerts, so users with a scope get none.
+        // Incidents and status reflect all alerts, so scoped users don't receive them.
         if !self.principal.access.scope.is_empty() {
             return Ok(batch);
         }
         let has_all_changes = self.add_changes(&mut batch);
         if !has_all_changes {
-            return Ok(self.skip());
+            return Ok(self.skip_to_latest());
         }
 
-        // The status is computed at intervals, and is sent only if it has changed.
         if self.status.is_none() || self.status_at.elapsed() > STATUS_INTERVAL {
             let status = Some(status(&self.api));
             self.status_at = Instant::now();
@@ -220,8 +219,8 @@ impl Reader {
         Ok(batch)
     }
 
-    /// Reads the alerts after the position. Returns `None` if there are too many. A slow search
-    /// ends early with a partial page, so there can be several pages.
+    /// Reads the alerts after the current position, or returns `None` if there are too many. This
+    /// can take several pages because a slow search returns a partial page.
     async fn new_alerts(&self) -> Result<Option<Page>, ApiError> {
         let mut found = Page::default();
         while found.alerts.len() < ALERTS_MAX {
@@ -240,8 +239,8 @@ impl Reader {
             .await?;
 
             found.alerts.extend(page.alerts);
-            // Keep the head of the first page. Later pages go back in time, so a newer head would
-            // skip the alerts that have arrived meanwhile.
+            // Keep the first page's head. Later pages go back in time, so a newer head would skip
+            // alerts that arrived in the meantime.
             found.head = found.head.or(page.head);
             found.next_cursor = page.next_cursor;
             found.missing = found.missing.or(page.missing);
@@ -252,8 +251,9 @@ impl Reader {
         Ok(None)
     }
 
-    /// Continues with the latest events, because the client is too far behind.
-    fn skip(&mut self) -> Batch {
+    /// Tells a client that has fallen too far behind to reload, and resumes from the latest
+    /// position.
+    fn skip_to_latest(&mut self) -> Batch {
         self.position = Position::current(&self.api);
         let mut batch = Batch::default();
         batch.add("reload", &rest::Empty {});
@@ -262,13 +262,13 @@ impl Reader {
 
     /// Adds changed incidents. Returns false if there were too many changes.
     fn add_changes(&mut self, batch: &mut Batch) -> bool {
-        // `changed` becomes `None` if the state no longer knows all changes since the position.
+        // Becomes `None` if some changes since the position have been evicted.
         let mut changed = Some(Vec::new());
         let position = &mut self.position;
 
         self.api.view.read(&mut |state| {
             if state.last_incident_change() > position.incident_change {
-                // An incident can have changed several times, and the set keeps it once.
+                // Deduplicate incidents that changed more than once.
                 let ids = state.incidents_changed_after(position.incident_change);
                 changed = ids.map(|ids| {
                     let ids = BTreeSet::from_iter(ids).into_iter();
@@ -286,8 +286,8 @@ impl Reader {
     }
 }
 
-/// Adds alerts, oldest first. Further alerts of a finding are only counted, so that a noisy rule
-/// does not overload the page.
+/// Adds alerts, oldest first. Repeats of a finding are only counted so that a noisy rule can't
+/// overwhelm the UI.
 fn add_alerts(alerts: Vec<HistoryAlert>, batch: &mut Batch) {
     let mut duplicates: BTreeMap<Fingerprint, u64> = BTreeMap::new();
     let mut seen = BTreeSet::new();
@@ -329,7 +329,7 @@ fn status(api: &Api) -> rest::StreamStatus {
             .iter()
             .filter(|(_, agent)| agent.state == AgentState::Offline)
             .count();
-        status.dead_letters = state.dead_letters_len();
+        status.dead_letters = state.dead_letter_count();
     });
     status
 }

@@ -1,4 +1,5 @@
-//! `/api/v1/response/suspension`: the switch that changes response on all nodes to dry runs.
+//! `/api/v1/response/suspension`: a kill switch that puts response actions on every node into
+//! dry-run mode.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,7 +10,7 @@ use tiercel_rest as rest;
 use tiercel_state::UserAction;
 
 use crate::auth::Principal;
-use crate::resources::activity::reason_for;
+use crate::resources::activity::failure_reason;
 use crate::resources::audit::apply_user_action;
 use crate::server::consistency::Consistency;
 use crate::server::extract::{Json, UrlQuery};
@@ -17,7 +18,7 @@ use crate::{Api, ApiError};
 
 const TIMEOUT: Duration = Duration::from_secs(6);
 
-/// Says whether response is suspended.
+/// Returns whether response actions are suspended.
 pub(crate) async fn show(
     State(api): State<Arc<Api>>,
     UrlQuery(consistency): UrlQuery<Consistency>,
@@ -30,7 +31,7 @@ pub(crate) async fn show(
     Ok(Json(suspension))
 }
 
-/// Changes all nodes to dry runs, and undoes their pauses and isolations.
+/// Switches all nodes to dry-run mode and undoes active pauses and isolations.
 pub(crate) async fn suspend(
     State(api): State<Arc<Api>>,
     principal: Principal,
@@ -39,7 +40,7 @@ pub(crate) async fn suspend(
     set(&api, &principal, is_suspended).await
 }
 
-/// Lets each node respond again as its own configuration says.
+/// Resumes response actions according to each node's own configuration.
 pub(crate) async fn resume(
     State(api): State<Arc<Api>>,
     principal: Principal,
@@ -61,15 +62,15 @@ async fn set(
     });
     agents.sort_unstable();
 
-    let wanted = v1::SuspendResponse { is_suspended };
-    let request = agent_request::Kind::SuspendResponse(wanted);
-    let mut answers = api.agents.ask(agents.clone(), request, TIMEOUT).await;
+    let desired = v1::SuspendResponse { is_suspended };
+    let request = agent_request::Kind::SuspendResponse(desired);
+    let mut responses = api.agents.query(agents.clone(), request, TIMEOUT).await;
 
     let mut missing = Vec::new();
     for hostname in agents {
-        let answer = answers.remove(&hostname);
-        if answer != Some(agent_response::Kind::Suspension(wanted)) {
-            let reason = reason_for(api, &hostname, answer);
+        let response = responses.remove(&hostname);
+        if response != Some(agent_response::Kind::Suspension(desired)) {
+            let reason = failure_reason(api, &hostname, response);
             missing.push(rest::MissingHost { hostname, reason });
         }
     }

@@ -13,7 +13,7 @@ use tiercel_state::{
 use tiercel_tls::ClientRole;
 
 use crate::auth::login::new_link;
-use crate::auth::{Principal, is_name, new_secret, parse_scope, read_user};
+use crate::auth::{Principal, is_valid_name, new_secret, parse_scope, read_user};
 use crate::resources::audit::apply_user_action;
 use crate::resources::to_rest;
 use crate::server::body::bounded_text;
@@ -22,9 +22,9 @@ use crate::server::extract::{Json, Path, UrlQuery};
 use crate::server::query;
 use crate::{Api, ApiError};
 
-/// Default and limit for the lifetime of a token. A forgotten token must not be valid for ever.
-const TOKEN_VALID_DEFAULT: Duration = Duration::from_hours(90 * 24);
-const TOKEN_VALID_MAX: Duration = Duration::from_hours(366 * 24);
+/// Tokens always expire so that a forgotten token doesn't stay valid forever.
+const TOKEN_LIFETIME_DEFAULT: Duration = Duration::from_hours(90 * 24);
+const TOKEN_LIFETIME_MAX: Duration = Duration::from_hours(366 * 24);
 
 /// Lists the users.
 pub(crate) async fn list(
@@ -40,7 +40,7 @@ pub(crate) async fn list(
     Ok(Json(rest::Users { users }))
 }
 
-/// Adds a user. If no password is given, the response has a one-time link to set one.
+/// Adds a user. If no password is provided, returns a one-time link for setting one.
 pub(crate) async fn add(
     State(api): State<Arc<Api>>,
     principal: Principal,
@@ -59,7 +59,7 @@ pub(crate) async fn add(
         scope: check_scope(scope)?,
     };
 
-    let (login, link) = first_login(&api, &request, &name, password).await?;
+    let (login, link) = initial_login_method(&api, &request, &name, password).await?;
     let change = AccountChange::AddUser {
         user: name.into(),
         access,
@@ -69,7 +69,7 @@ pub(crate) async fn add(
     Ok(Json(link))
 }
 
-/// Changes role, scope or state of a user.
+/// Updates a user's role, scope or disabled status.
 pub(crate) async fn update(
     State(api): State<Arc<Api>>,
     principal: Principal,
@@ -82,12 +82,12 @@ pub(crate) async fn update(
         disabled,
     } = body;
 
-    // Users cannot change their own account.
-    check_is_other(&principal, &name)?;
+    check_not_self(&principal, &name)?;
 
-    // Values that the request omits keep their current value, so this node must be up to date.
+    // Omitted fields keep their current values, so this member must be up to date.
     Consistency::default().wait(&api).await?;
-    let user = read_user(&api, &name, |user| Some(user.clone())).ok_or_else(|| unknown(&name))?;
+    let user =
+        read_user(&api, &name, |user| Some(user.clone())).ok_or_else(|| unknown_user(&name))?;
     let access = Access {
         role: role.map_or(Ok(user.access.role), |role| parse_role(&role))?,
         scope: scope.map_or(Ok(user.access.scope), check_scope)?,
@@ -103,19 +103,19 @@ pub(crate) async fn update(
     Ok(Json(rest::Empty {}))
 }
 
-/// Removes a user with all sessions and tokens.
+/// Removes a user along with their sessions and tokens.
 pub(crate) async fn remove(
     State(api): State<Arc<Api>>,
     principal: Principal,
     Path(name): Path<String>,
 ) -> Result<Json<rest::Empty>, ApiError> {
-    check_is_other(&principal, &name)?;
+    check_not_self(&principal, &name)?;
     let change = AccountChange::RemoveUser { user: name.into() };
     apply_user_action(&api, &principal, UserAction::ChangeAccount(change)).await?;
     Ok(Json(rest::Empty {}))
 }
 
-/// Replaces the password of a user.
+/// Resets a user's password.
 pub(crate) async fn reset_password(
     State(api): State<Arc<Api>>,
     principal: Principal,
@@ -123,37 +123,37 @@ pub(crate) async fn reset_password(
     Path(name): Path<String>,
     Json(body): Json<rest::PasswordReset>,
 ) -> Result<Json<rest::PasswordLink>, ApiError> {
-    let (login, link) = first_login(&api, &request, &name, body.password).await?;
+    let (login, link) = initial_login_method(&api, &request, &name, body.password).await?;
     let change = AccountChange::SetLogin {
         user: name.into(),
-        proved: None,
+        credential: None,
         login,
     };
     apply_user_action(&api, &principal, UserAction::ChangeAccount(change)).await?;
     Ok(Json(link))
 }
 
-/// Lists the tokens that the sender can revoke.
+/// Lists the tokens that the caller can revoke.
 pub(crate) async fn tokens(
     State(api): State<Arc<Api>>,
     principal: Principal,
     UrlQuery(consistency): UrlQuery<Consistency>,
 ) -> Result<Json<rest::Tokens>, ApiError> {
     consistency.wait(&api).await?;
-    let is_admin = principal.manages_users();
+    let is_admin = principal.can_manage_users();
 
     let mut tokens = Vec::new();
     api.view.read(&mut |state| {
         let users = state
             .users()
-            .filter(|(name, _)| is_admin || principal.user().is_ok_and(|own| own == *name));
-        tokens.extend(users.flat_map(|(user, known)| {
-            // A token permits only what both its own access and that of its user permit.
-            known.tokens.iter().map(move |(name, token)| rest::Token {
+            .filter(|(name, _)| is_admin || principal.user().is_ok_and(|caller| caller == *name));
+        tokens.extend(users.flat_map(|(user, account)| {
+            // A token's effective access is the intersection of its own and its user's.
+            account.tokens.iter().map(move |(name, token)| rest::Token {
                 user: user.to_string(),
                 name: name.to_string(),
-                role: to_rest::role(known.access.and(&token.access).role),
-                scope: known.access.and(&token.access).scope.to_string(),
+                role: to_rest::role(account.access.intersect(&token.access).role),
+                scope: account.access.intersect(&token.access).scope.to_string(),
                 created_at: rfc3339(token.created_at),
                 expires_at: rfc3339(token.expires_at),
                 last_used_at: token.last_used_at.map(rfc3339),
@@ -163,8 +163,8 @@ pub(crate) async fn tokens(
     Ok(Json(rest::Tokens { tokens }))
 }
 
-/// Creates a token, which never has more permissions than its user. Only an admin without a scope
-/// can create a token for another user.
+/// Creates a token, which never has more permissions than its user. Only an unscoped admin can
+/// create a token for another user.
 pub(crate) async fn add_token(
     State(api): State<Arc<Api>>,
     principal: Principal,
@@ -191,12 +191,12 @@ pub(crate) async fn add_token(
     };
 
     let now = api.view.now();
-    let hint = "a time such as 12h or 90days, at most a year";
+    let hint = "expected a duration such as 12h or 90days, up to one year";
     let lifetime = query::parse_duration(
         "expires_in",
         expires_in.as_deref(),
-        TOKEN_VALID_DEFAULT,
-        TOKEN_VALID_MAX,
+        TOKEN_LIFETIME_DEFAULT,
+        TOKEN_LIFETIME_MAX,
         hint,
     )?;
     let expires_at = now.plus(lifetime);
@@ -221,7 +221,7 @@ pub(crate) async fn add_token(
     }))
 }
 
-/// Revokes a token on every member.
+/// Revokes a token cluster-wide.
 pub(crate) async fn remove_token(
     State(api): State<Arc<Api>>,
     principal: Principal,
@@ -236,8 +236,8 @@ pub(crate) async fn remove_token(
     Ok(Json(rest::Empty {}))
 }
 
-/// Returns how a user first logs in: with the given password or with a one-time link.
-async fn first_login(
+/// Hashes the password or, if there is none, creates a one-time link.
+async fn initial_login_method(
     api: &Api,
     request: &Parts,
     name: &str,
@@ -265,14 +265,14 @@ fn describe(name: &str, user: &User, now: UnixMillis) -> rest::User {
         }),
         created_at: rfc3339(user.created_at),
         last_used_at: user.last_used_at.map(rfc3339),
-        sessions: user.sessions_len(now),
+        sessions: user.session_count(now),
         tokens: user.tokens.len(),
     }
 }
 
 fn check_name(name: &str) -> Result<(), ApiError> {
-    let hint = "1 to 64 letters, digits and . _ - + @";
-    if is_name(name) {
+    let hint = "use 1 to 64 letters, digits and . _ - + @";
+    if is_valid_name(name) {
         Ok(())
     } else {
         Err(ApiError::parameter(
@@ -283,41 +283,46 @@ fn check_name(name: &str) -> Result<(), ApiError> {
     }
 }
 
-/// Fails if users try to change their own account: the last admin must not lock everybody out by
-/// mistake.
-fn check_is_other(principal: &Principal, name: &str) -> Result<(), ApiError> {
-    if principal.user().is_ok_and(|own| **own == *name) {
-        let message = "you cannot delete, disable or change your own user".to_owned();
+/// Prevents users from changing their own account, so the last admin can't accidentally lock
+/// everyone out.
+fn check_not_self(principal: &Principal, name: &str) -> Result<(), ApiError> {
+    if principal.user().is_ok_and(|caller| **caller == *name) {
+        let message = "you cannot delete, disable or change your own account".to_owned();
         return Err(ApiError::Rejected {
             message,
-            hint: "ask another admin, or use an admin's certificate".to_owned(),
+            hint: "ask another admin or use an admin certificate".to_owned(),
         });
     }
     Ok(())
 }
 
 fn check_owner(principal: &Principal, user: &str) -> Result<(), ApiError> {
-    if principal.manages_users() || principal.user().is_ok_and(|own| **own == *user) {
+    if principal.can_manage_users() || principal.user().is_ok_and(|caller| **caller == *user) {
         return Ok(());
     }
-    let hint = "`tiercelctl token list` shows your tokens; only admins can manage those of others";
+    let hint = "run `tiercelctl token list` to see your tokens; only admins can manage other users' \
+         tokens";
     Err(ApiError::NotFound {
-        message: format!("you have no access to tokens of {user}"),
+        message: format!("you cannot access tokens owned by {user}"),
         hint,
     })
 }
 
-fn unknown(name: &str) -> ApiError {
+fn unknown_user(name: &str) -> ApiError {
     ApiError::NotFound {
         message: format!("unknown user {name}"),
-        hint: "`tiercelctl user list` shows the users",
+        hint: "run `tiercelctl user list` to see all users",
     }
 }
 
 fn parse_role(role: &rest::Role) -> Result<ClientRole, ApiError> {
-    role.as_str()
-        .parse()
-        .map_err(|error| ApiError::parameter("role", error, "viewer, analyst, responder or admin"))
+    role.as_str().parse().map_err(|error| {
+        ApiError::parameter(
+            "role",
+            error,
+            "expected viewer, analyst, responder or admin",
+        )
+    })
 }
 
 fn check_scope(text: String) -> Result<Text, ApiError> {

@@ -2,12 +2,12 @@
 
 /// The built-in rules that administrators and deployment accounts trigger in everyday work.
 ///
-/// An intruder with the same account and address gets all of these for free. Never add a rule that
-/// is strong evidence of an attack, such as a reverse shell, a downloaded program, a search for
-/// credentials or a cleared log. A silence stores the names, so extending the list doesn't widen
-/// existing silences.
+/// An attacker with the same account and address can trigger any of these rules unnoticed. Never
+/// add a rule that is strong evidence of an attack, such as a reverse shell, a downloaded program,
+/// a search for credentials or a cleared log. Silences store the rule names, so extending the list
+/// doesn't widen existing silences.
 ///
-/// Keep the list in byte order, because it's compared with a silence's sorted rule names.
+/// Keep the list sorted bytewise, because it's compared with a silence's sorted rule names.
 pub(super) const RULES: [&str; 11] = [
     "Account created",
     "Account granted privileges or login access",
@@ -33,7 +33,7 @@ mod tests {
     static BUILTIN: Dir<'_> = include_dir!("$CARGO_MANIFEST_DIR/../../detection/rules");
 
     #[test]
-    fn each_rule_is_built_in_documented_and_at_most_a_warning() {
+    fn rules_are_builtin_documented_and_below_error_priority() {
         let files = BUILTIN.files().map(|file| RuleFile {
             name: file.path().display().to_string(),
             text: file.contents_utf8().unwrap().to_owned(),

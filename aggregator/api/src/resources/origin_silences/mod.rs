@@ -1,9 +1,9 @@
-//! Derives silences for the rules of incidents that reach no further than the origins of those
-//! incidents: a silence for a nightly backup must not hide the same command in a login.
+//! Derives silences from incidents. A silence covers the incidents' rules, but only for their
+//! origin: silencing a nightly backup must not hide the same command in a login session.
 //!
-//! The matchers come from the fields of the incidents' alerts in the history. The texts of an
-//! [`Origin`] would not do, because they are cut off and combine several fields. Where matchers
-//! cannot express an origin exactly, they match less.
+//! The matchers are built from the alert fields in the history. The strings in an [`Origin`] aren't
+//! suitable, because they are truncated and combine several fields. When matchers can't express an
+//! origin exactly, they err on the side of matching too little.
 
 mod administration;
 mod rule_file;
@@ -26,18 +26,19 @@ use super::{incidents, search};
 use crate::server::body::TEXT_BYTES_MAX;
 use crate::{Api, ApiError};
 
-/// Limit for the silences that one notification link creates. The cluster has room for 1,000.
+/// Maximum number of silences that one notification link can create. The cluster holds up to 1,000.
 const SILENCES_MAX: usize = 100;
 
-/// The default silence duration. Its end makes somebody check that the silence is still needed.
+/// The default silence duration. Expiration forces someone to check that the silence is still
+/// needed.
 const DEFAULT_DAYS: u32 = 30;
 
 const METACHARACTERS: &str = r"\.+*?()|[]{}^$";
 
-/// The number of incidents whose alerts one search reads.
-const SEARCHED_MAX: usize = 100;
+/// Maximum number of incidents per history search.
+const SEARCH_BATCH_MAX: usize = 100;
 
-/// The fields in which an agent names a login, a job or a service.
+/// The fields that an agent uses to identify a login, job or service.
 const ORIGIN: [&str; 4] = [
     "origin.kind",
     "origin.user",
@@ -45,10 +46,11 @@ const ORIGIN: [&str; 4] = [
     "origin.name",
 ];
 
-/// Each of these lists has the fields that can name one thing. The first field with a value counts.
+/// Each of these lists contains alternative fields for the same thing. The first nonempty field
+/// wins.
 const NAMESPACE: [&str; 2] = ["k8s.ns.name", "k8smeta.ns.name"];
 const POD: [&str; 2] = ["k8s.pod.name", "k8smeta.pod.name"];
-const AUDITED_POD: [&str; 3] = ["ka.target.pod.name", "ka.target.name", "ka.resp.name"];
+const AUDIT_POD: [&str; 3] = ["ka.target.pod.name", "ka.target.name", "ka.resp.name"];
 const PROGRAM: [&str; 2] = ["proc.exepath", "proc.name"];
 const CONTAINER: [&str; 3] = [
     "container.name",
@@ -56,76 +58,76 @@ const CONTAINER: [&str; 3] = [
     "container.id",
 ];
 
-/// The fields of an audit event that say who has asked, and for what kind of object.
-const AUDITED_REQUEST: [&str; 3] = [
+/// The audit event fields that identify the requesting user and the resource type.
+const AUDIT_REQUEST: [&str; 3] = [
     "ka.user.name",
     "ka.target.resource",
     "ka.target.subresource",
 ];
-const AUDITED_NAMESPACE: &str = "ka.target.namespace";
+const AUDIT_NAMESPACE: &str = "ka.target.namespace";
 
-/// The five random characters at the end of the name of a pod.
+/// The five random characters at the end of a pod name.
 const RANDOM_SUFFIX: &str = "-[bcdfghjklmnpqrstvwxz2456789]{5}";
-/// What comes before the random characters in a Deployment or a CronJob: the hash of the pod
-/// template, or the scheduled minute.
+/// The part before the random suffix: a Deployment's pod template hash or a CronJob's scheduled
+/// minute.
 const GENERATION_SUFFIX: &str = "-([456789bcdf]{6,10}|[0-9]{8,10})";
-/// The end of the name of a pod of a StatefulSet.
+/// The ordinal at the end of a StatefulSet pod name.
 const ORDINAL_SUFFIX: &str = "-[0-9]{1,4}";
 
-/// A matcher that is not compiled yet, so that it can be compared with others.
+/// An uncompiled matcher that can be compared and sorted.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-struct Test {
+struct Predicate {
     field: &'static str,
     operator: &'static str,
     value: String,
 }
 
-/// What selects some alerts of one origin, on any host.
+/// Selects a subset of one origin's alerts, regardless of host.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 struct Selector {
-    tests: Vec<Test>,
-    /// The field that names the programs, if the silence has to list them.
+    predicates: Vec<Predicate>,
+    /// The field that identifies the program, if the silence must be limited to specific programs.
     program_field: Option<&'static str>,
 }
 
-/// The alerts of an incident that have one selector.
+/// A summary of the alerts in an incident that share a selector.
 #[derive(Debug, Default)]
-struct Selected {
+struct Selection {
     rules: BTreeSet<String>,
     programs: BTreeSet<String>,
     hostnames: BTreeSet<String>,
     alerts: u64,
 }
 
-/// What the incidents of one decision have in common.
+/// The activity that all the selected incidents have in common.
 #[derive(Debug)]
 struct Activity {
     selector: Selector,
-    /// All hosts, but only the rules and programs that alerted on each of them. Otherwise an attack
-    /// on one host would be silenced on the others.
-    selected: Selected,
+    /// The union of the hosts, but only the rules and programs that alerted on every host.
+    /// Otherwise, an attack on one host would be silenced on the others.
+    selection: Selection,
     /// The rules that alerted on any host.
     all_rules: BTreeSet<String>,
     /// Whether some alerts would need another selector, such as a second Kubernetes user.
     has_other_selectors: bool,
 }
 
-/// Returns a matcher for the alerts that are severe enough for a user to have noticed them: notices
-/// and above. If the user was `shown` a lower priority, the matcher reaches down to that priority.
+/// Returns a matcher for alerts severe enough for the user to have seen: notice and above, or
+/// `shown` and above if that is lower.
 ///
-/// Alerts below a notice do not change the revision of their incident. So another sender of a
-/// workload could add such alerts unseen, and slip a rule or a user into a silence.
-pub(crate) fn noticed(shown: Priority) -> Matcher {
-    let least = if shown.is_at_least(Priority::Notice) {
+/// Alerts below notice don't bump an incident's revision. Without this filter, another sender in
+/// the same workload could use them to sneak a rule or user into a silence.
+pub(crate) fn visible_priority_matcher(shown: Priority) -> Matcher {
+    let threshold = if shown.is_at_least(Priority::Notice) {
         Priority::Notice
     } else {
         shown
     };
-    Matcher::parse(&format!("priority <= {}", least.name())).expect("the matcher is valid")
+    Matcher::parse(&format!("priority <= {}", threshold.name())).expect("the matcher is valid")
 }
 
-/// Proposes one silence for the incidents' alerts that match the filter. Fails if the incidents have
-/// different origins, or if the request doesn't suit their origin.
+/// Proposes a single silence for the incidents' alerts that match `filter`. Fails if the incidents
+/// have different origins or the requested options don't apply to the origin.
 pub(crate) async fn propose(
     api: &Api,
     incidents: &[Arc<Incident>],
@@ -135,16 +137,16 @@ pub(crate) async fn propose(
     let variants = read_variants(api, incidents, filter.clone()).await?;
     let correlations = read_correlations(api, incidents, filter).await?;
 
-    // The work runs on a blocking thread, because senders control the number of variants, and so
-    // can make `derive` slow.
+    // Use a blocking thread, because senders control the number of variants and can make `derive`
+    // slow.
     let incidents = incidents.to_vec();
     spawn_blocking(move || derive(&incidents, variants, &correlations, &request))
         .await
-        .map_err(|_| search::STOPPING)?
+        .map_err(|_| search::SHUTTING_DOWN)?
 }
 
-/// Returns the matchers of as many silences as it takes to cover an incident's alerts that match the
-/// filter, on any host.
+/// Returns one matcher list for each silence needed to cover the incident's alerts that match
+/// `filter`, on any host.
 pub(crate) async fn cover(
     api: &Api,
     incident: &Arc<Incident>,
@@ -155,7 +157,7 @@ pub(crate) async fn cover(
 
     let incident = Arc::clone(incident);
     let derive_all = move || {
-        let by_selector = select(&incident, &variants)?;
+        let by_selector = group_by_selector(&incident, &variants)?;
         if by_selector.len() > SILENCES_MAX {
             return Err(rejected(format!(
                 "the incident needs more than {SILENCES_MAX} silences"
@@ -163,15 +165,17 @@ pub(crate) async fn cover(
         }
         by_selector
             .iter()
-            .map(|(selector, selected)| compile(&selected.rules, &selector.tests_for(selected)))
+            .map(|(selector, selection)| {
+                compile(&selection.rules, &selector.predicates_for(selection))
+            })
             .collect()
     };
     spawn_blocking(derive_all)
         .await
-        .map_err(|_| search::STOPPING)?
+        .map_err(|_| search::SHUTTING_DOWN)?
 }
 
-/// Returns matchers for the alerts with the same origin fields as `example`, whatever their rule.
+/// Returns matchers for alerts with the same origin fields as `example`, regardless of rule.
 pub(crate) fn same_origin(origin: &Origin, example: &Alert) -> Option<Vec<Matcher>> {
     let fields = example.fields.iter().filter_map(|(name, value)| {
         let FieldValue::Text(text) = value else {
@@ -179,13 +183,13 @@ pub(crate) fn same_origin(origin: &Origin, example: &Alert) -> Option<Vec<Matche
         };
         Some((&**name, &**text))
     });
-    let variant = Variant::of(fields.chain([("source", &*example.source)]));
+    let variant = Variant::from_fields(fields.chain([("source", &*example.source)]));
 
-    let mut tests = Selector::of(origin.kind, &variant)?.tests;
+    let mut predicates = Selector::new(origin.kind, &variant)?.predicates;
     if has_host(origin) {
-        tests.push(any_of("hostname", &[example.hostname.to_string()].into()));
+        predicates.push(any_of("hostname", &[example.hostname.to_string()].into()));
     }
-    tests.iter().map(Test::compile).collect()
+    predicates.iter().map(Predicate::compile).collect()
 }
 
 fn derive(
@@ -194,7 +198,7 @@ fn derive(
     correlations: &BTreeSet<String>,
     request: &rest::NewSilenceProposal,
 ) -> Result<rest::SilenceProposal, ApiError> {
-    let activity = Activity::of(incidents, variants)?;
+    let activity = Activity::from_incidents(incidents, variants)?;
     let origin = &incidents[0].origin;
     let is_login = origin.kind == OriginKind::Login;
 
@@ -206,25 +210,25 @@ fn derive(
         return Err(ApiError::parameter(
             "administration",
             reason,
-            "leave it out",
+            "omit this parameter",
         ));
     }
     let rules = if is_administration {
         routine
     } else {
-        activity.selected.rules.clone()
+        activity.selection.rules.clone()
     };
-    let lacks_program =
-        activity.selector.program_field.is_some() && activity.selected.programs.is_empty();
-    if rules.is_empty() || lacks_program {
+    let is_program_missing =
+        activity.selector.program_field.is_some() && activity.selection.programs.is_empty();
+    if rules.is_empty() || is_program_missing {
         return Err(rejected(
             "the incidents have no activity in common".to_owned(),
         ));
     }
 
-    let tests = activity.tests(origin, request)?;
-    let matchers = compile(&rules, &tests)?;
-    let seen = incidents.iter().map(|incident| rest::SeenIncident {
+    let predicates = activity.predicates(origin, request)?;
+    let matchers = compile(&rules, &predicates)?;
+    let seen_incidents = incidents.iter().map(|incident| rest::SeenIncident {
         id: incident.id.to_string(),
         revision: Some(incident.revision),
     });
@@ -234,31 +238,32 @@ fn derive(
         matchers: matchers.iter().map(ToString::to_string).collect(),
         warnings: activity.warnings(origin, &rules, &matchers),
         // A correlation has no condition to append to.
-        rule_file: rule_file::write(&rules, &tests).filter(|_| rules.is_disjoint(correlations)),
+        rule_file: rule_file::write(&rules, &predicates)
+            .filter(|_| rules.is_disjoint(correlations)),
         rules: rules.into_iter().collect(),
         administration: is_login.then_some(is_administration),
-        hosts: has_host(origin).then(|| activity.selected.hostnames.into_iter().collect()),
+        hosts: has_host(origin).then(|| activity.selection.hostnames.into_iter().collect()),
         address: is_remote_login(origin).then(|| origin.address.to_string()),
         days: (origin.kind != OriginKind::Job).then_some(DEFAULT_DAYS),
-        incidents: seen.collect(),
+        incidents: seen_incidents.collect(),
     })
 }
 
-fn compile(rules: &BTreeSet<String>, tests: &[Test]) -> Result<Vec<Matcher>, ApiError> {
-    let too_long = |test: &Test| ApiError::Rejected {
+fn compile(rules: &BTreeSet<String>, predicates: &[Predicate]) -> Result<Vec<Matcher>, ApiError> {
+    let too_long = |predicate: &Predicate| ApiError::Rejected {
         message: format!(
             "the `{}` matcher would exceed {TEXT_BYTES_MAX} bytes",
-            test.field
+            predicate.field
         ),
-        hint: match test.field {
+        hint: match predicate.field {
             "hostname" => "choose fewer incidents, all hosts, or a host pattern such as web-*",
             _ => "choose fewer incidents, or match part of the value on the Silences page",
         }
         .to_owned(),
     };
     std::iter::once(&any_of("rule", rules))
-        .chain(tests)
-        .map(|test| test.compile().ok_or_else(|| too_long(test)))
+        .chain(predicates)
+        .map(|predicate| predicate.compile().ok_or_else(|| too_long(predicate)))
         .collect()
 }
 
@@ -269,7 +274,7 @@ fn rejected(message: String) -> ApiError {
     }
 }
 
-/// Returns the names of the incidents' rules that are correlations.
+/// Returns the names of the correlation rules in the incidents.
 async fn read_correlations(
     api: &Api,
     incidents: &[Arc<Incident>],
@@ -281,18 +286,21 @@ async fn read_correlations(
         .push(has_steps.expect("the condition is valid"));
 
     let variants = read_variants(api, incidents, filter).await?;
-    let rules = variants.values().flatten().map(|it| it.value("rule"));
+    let rules = variants
+        .values()
+        .flatten()
+        .map(|variant| variant.value("rule"));
     Ok(rules.map(str::to_owned).collect())
 }
 
-/// Returns the different combinations of the fields that matchers may test, by the ID of their
-/// incident. If the search is incomplete, the silences only match less.
+/// Returns the distinct combinations of matchable field values, by incident ID. An incomplete
+/// search is safe, because it only makes the silences narrower.
 async fn read_variants(
     api: &Api,
     incidents: &[Arc<Incident>],
     filter: Filter,
 ) -> Result<BTreeMap<String, Vec<Variant>>, ApiError> {
-    let common = ["incident", "rule", "hostname", "source", AUDITED_NAMESPACE];
+    let common = ["incident", "rule", "hostname", "source", AUDIT_NAMESPACE];
     let fields = [
         &common[..],
         &ORIGIN,
@@ -300,13 +308,13 @@ async fn read_variants(
         &POD,
         &CONTAINER,
         &PROGRAM,
-        &AUDITED_POD,
-        &AUDITED_REQUEST,
+        &AUDIT_POD,
+        &AUDIT_REQUEST,
     ];
 
     let mut by_incident: BTreeMap<String, Vec<Variant>> = BTreeMap::new();
-    for some in incidents.chunks(SEARCHED_MAX) {
-        let query = incidents::alerts_of(some, filter.clone());
+    for batch in incidents.chunks(SEARCH_BATCH_MAX) {
+        let query = incidents::alerts_query(batch, filter.clone());
         let fields = fields.concat();
         let (variants, _) = search::run(api, query, move |history, query| {
             history.variants(query, &fields)
@@ -321,12 +329,12 @@ async fn read_variants(
     Ok(by_incident)
 }
 
-/// Divides the alerts of one incident by their selectors. Most incidents have only one. The error
-/// says why the incident can have no silence.
-fn select(
+/// Groups an incident's alerts by selector. Most incidents have only one. Fails if the incident
+/// can't be silenced.
+fn group_by_selector(
     incident: &Incident,
     variants: &[Variant],
-) -> Result<BTreeMap<Selector, Selected>, ApiError> {
+) -> Result<BTreeMap<Selector, Selection>, ApiError> {
     let origin = &incident.origin;
     let error = |reason: &str| rejected(format!("cannot silence {origin}: {reason}"));
 
@@ -334,27 +342,27 @@ fn select(
         return Err(error("its alerts have many different origins"));
     }
     if variants.is_empty() && !incident.priority.is_at_least(Priority::Notice) {
-        return Err(error("its alerts are less severe than notices"));
+        return Err(error("its alerts are below notice priority"));
     }
     if variants.is_empty() {
         return Err(error("its alerts are not in the history"));
     }
 
-    let mut by_selector: BTreeMap<Selector, Selected> = BTreeMap::new();
+    let mut by_selector: BTreeMap<Selector, Selection> = BTreeMap::new();
     for variant in variants {
-        let selector = Selector::of(origin.kind, variant)
-            .ok_or_else(|| error("its alerts do not name their origin"))?;
+        let selector = Selector::new(origin.kind, variant)
+            .ok_or_else(|| error("its alerts have no origin fields"))?;
         let program = selector
             .program_field
             .map(|field| variant.value(field).to_owned());
 
-        let selected = by_selector.entry(selector).or_default();
-        selected.rules.insert(variant.value("rule").to_owned());
-        selected
+        let selection = by_selector.entry(selector).or_default();
+        selection.rules.insert(variant.value("rule").to_owned());
+        selection
             .hostnames
             .insert(variant.value("hostname").to_owned());
-        selected.programs.extend(program);
-        selected.alerts += variant.alerts;
+        selection.programs.extend(program);
+        selection.alerts += variant.alerts;
     }
     Ok(by_selector)
 }
@@ -372,62 +380,66 @@ fn is_remote_login(origin: &Origin) -> bool {
 }
 
 impl Selector {
-    fn tests_for(&self, selected: &Selected) -> Vec<Test> {
+    fn predicates_for(&self, selection: &Selection) -> Vec<Predicate> {
         let programs = self
             .program_field
-            .map(|field| any_of(field, &selected.programs));
-        self.tests.iter().cloned().chain(programs).collect()
+            .map(|field| any_of(field, &selection.programs));
+        self.predicates.iter().cloned().chain(programs).collect()
     }
 
-    fn test_mut(&mut self, field: &str) -> Option<&mut Test> {
-        self.tests.iter_mut().find(|test| test.field == field)
+    fn predicate_mut(&mut self, field: &str) -> Option<&mut Predicate> {
+        self.predicates
+            .iter_mut()
+            .find(|predicate| predicate.field == field)
     }
 
-    /// Returns the selector for an alert with this kind of origin. It mirrors how
-    /// [`Alert::identity`] derives the origin. A missing field must be tested too, because an alert
-    /// that has the field belongs to another origin.
-    fn of(kind: OriginKind, variant: &Variant) -> Option<Self> {
+    /// Builds the selector for an alert, mirroring how [`Alert::identity`] derives the origin.
+    /// Missing fields must be matched too, because an alert that has them belongs to a different
+    /// origin.
+    fn new(kind: OriginKind, variant: &Variant) -> Option<Self> {
         let alert = variant.to_alert();
         let is_audit = &*alert.source == "k8s_audit";
 
-        let mut tests = Vec::new();
-        let mut same: Vec<&'static str> = Vec::new();
+        let mut predicates = Vec::new();
+        let mut exact_fields: Vec<&'static str> = Vec::new();
         let mut program_field = None;
         match kind {
-            OriginKind::Login | OriginKind::Job | OriginKind::Service => same.extend(ORIGIN),
-            OriginKind::Component => same.push("origin.name"),
-            OriginKind::Workload => {
-                let (pod_field, before) = if is_audit {
-                    same.extend(AUDITED_REQUEST);
-                    same.push(AUDITED_NAMESPACE);
-                    up_to_value(&alert, &AUDITED_POD).split_last()?
-                } else {
-                    same.push("origin.kind");
-                    same.extend(up_to_value(&alert, &NAMESPACE));
-                    up_to_value(&alert, &POD).split_last()?
-                };
-                same.extend(before);
-                tests.extend(pod_tests(pod_field, &alert)?);
+            OriginKind::Login | OriginKind::Job | OriginKind::Service => {
+                exact_fields.extend(ORIGIN)
             }
-            OriginKind::KubernetesUser => same.extend(audit_fields(&alert)),
+            OriginKind::Component => exact_fields.push("origin.name"),
+            OriginKind::Workload => {
+                let (pod_field, preceding_fields) = if is_audit {
+                    exact_fields.extend(AUDIT_REQUEST);
+                    exact_fields.push(AUDIT_NAMESPACE);
+                    through_first_present(&alert, &AUDIT_POD).split_last()?
+                } else {
+                    exact_fields.push("origin.kind");
+                    exact_fields.extend(through_first_present(&alert, &NAMESPACE));
+                    through_first_present(&alert, &POD).split_last()?
+                };
+                exact_fields.extend(preceding_fields);
+                predicates.extend(pod_predicates(pod_field, &alert)?);
+            }
+            OriginKind::KubernetesUser => exact_fields.extend(audit_fields(&alert)),
             OriginKind::Container => {
-                // A container with a generated name is known by its image, but a named container of
-                // that image is another origin. So the name is always tested.
+                // A container with a generated name is identified by its image, but a named
+                // container from the same image is a different origin, so always match on the name.
                 let is_named = alert.container() == alert.text("container.name");
-                same.extend(if is_named {
+                exact_fields.extend(if is_named {
                     &CONTAINER[..1]
                 } else {
                     &CONTAINER[..]
                 });
-                same.extend(POD);
-                same.push("origin.kind");
+                exact_fields.extend(POD);
+                exact_fields.push("origin.kind");
             }
             OriginKind::Host => {
-                // A host is a wide origin, so its silence also names the programs.
-                same.push("origin.kind");
-                same.extend(CONTAINER.iter().chain(&POD));
+                // A host is a broad origin, so also limit the silence to specific programs.
+                exact_fields.push("origin.kind");
+                exact_fields.extend(CONTAINER.iter().chain(&POD));
                 if is_audit {
-                    same.extend(audit_fields(&alert));
+                    exact_fields.extend(audit_fields(&alert));
                 }
                 program_field = PROGRAM
                     .into_iter()
@@ -436,67 +448,77 @@ impl Selector {
             OriginKind::Overflow => return None,
         }
 
-        let equalities = same.into_iter().chain(["source"]).map(|field| Test {
-            field,
-            operator: "=",
-            value: variant.value(field).to_owned(),
-        });
-        tests.extend(equalities);
+        let equalities = exact_fields
+            .into_iter()
+            .chain(["source"])
+            .map(|field| Predicate {
+                field,
+                operator: "=",
+                value: variant.value(field).to_owned(),
+            });
+        predicates.extend(equalities);
         Some(Self {
-            tests,
+            predicates,
             program_field,
         })
     }
 }
 
 /// Returns the fields up to and including the first one that has a value in the alert.
-fn up_to_value(alert: &Alert, fields: &'static [&'static str]) -> &'static [&'static str] {
+fn through_first_present(
+    alert: &Alert,
+    fields: &'static [&'static str],
+) -> &'static [&'static str] {
     let first = fields.iter().position(|field| alert.text(field).is_some());
     first.map_or(fields, |first| &fields[..=first])
 }
 
-/// Returns the fields that a silence tests for an audit event that is not about a pod: the user,
-/// the kind of object, and the fields that could name a pod. The last ones keep the silence from
-/// matching events about a pod, which belong to the origin of its workload.
+/// Returns the fields to match for an audit event that doesn't target a pod: the user, the resource
+/// type and the pod name fields. Including the pod name fields excludes events that target a pod,
+/// whose origin is the pod's workload.
 fn audit_fields(alert: &Alert) -> Vec<&'static str> {
     let may_name_pod = matches!(alert.text("ka.target.resource"), None | Some("pods"));
     let names = if may_name_pod {
-        &AUDITED_POD[..]
+        &AUDIT_POD[..]
     } else {
-        &AUDITED_POD[..1]
+        &AUDIT_POD[..1]
     };
-    [&AUDITED_REQUEST, names].concat()
+    [&AUDIT_REQUEST, names].concat()
 }
 
-/// Returns the tests that accept exactly the names of the pods of the alert's workload. This is the
-/// inverse of [`Alert::workload`].
-fn pod_tests(field: &'static str, alert: &Alert) -> Option<Vec<Test>> {
+/// Returns predicates that match exactly the pod names in the alert's workload. This is the inverse
+/// of [`Alert::workload`].
+fn pod_predicates(field: &'static str, alert: &Alert) -> Option<Vec<Predicate>> {
     let workload = alert.workload()?;
     let (namespace, _) = alert.own_or_target_pod()?;
     let name = workload.strip_prefix(namespace)?.strip_prefix('/')?;
-    Some(workload_tests(field, name))
+    Some(workload_predicates(field, name))
 }
 
-fn workload_tests(field: &'static str, name: &str) -> Vec<Test> {
-    // If the name of the workload itself ends like that of a pod, some forms belong to another
-    // workload: the pod `db-1` is one of `db`, although `db-1-0` is one of `db-1`.
+fn workload_predicates(field: &'static str, name: &str) -> Vec<Predicate> {
+    // If the workload name itself looks like a pod name, some forms belong to a different workload.
+    // For example, pod `db-1` belongs to `db`, but `db-1-0` belongs to `db-1`.
     let mut suffixes = vec![
         format!("{GENERATION_SUFFIX}{RANDOM_SUFFIX}"),
         ORDINAL_SUFFIX.to_owned(),
     ];
-    if is_pod_of(&format!("{name}-bcdfg"), name) {
+    if belongs_to_workload(&format!("{name}-bcdfg"), name) {
         suffixes.push(RANDOM_SUFFIX.to_owned());
     }
-    let optional = if is_pod_of(name, name) { "?" } else { "" };
+    let optional = if belongs_to_workload(name, name) {
+        "?"
+    } else {
+        ""
+    };
 
     let name = escape(name);
-    let generated = Test {
+    let generated = Predicate {
         field,
         operator: "=~",
         value: format!("{name}({}){optional}", suffixes.join("|")),
     };
-    // Five digits are a number that a person chose, and not random characters.
-    let not_numbered = Test {
+    // Treat a five-digit suffix as a hand-picked number, not as random characters.
+    let not_numbered = Predicate {
         field,
         operator: "!~",
         value: format!("{name}(-.*)?-[0-9]{{5}}"),
@@ -504,39 +526,38 @@ fn workload_tests(field: &'static str, name: &str) -> Vec<Test> {
     vec![generated, not_numbered]
 }
 
-/// Returns whether a pod with this name belongs to the workload with that name.
-fn is_pod_of(pod: &str, workload: &str) -> bool {
+fn belongs_to_workload(pod: &str, workload: &str) -> bool {
     let fields = [("k8s.ns.name", "any"), ("k8s.pod.name", pod)];
-    let probe = Variant::of(fields).to_alert();
+    let probe = Variant::from_fields(fields).to_alert();
     probe.workload() == Some(format!("any/{workload}"))
 }
 
 impl Activity {
     /// Combines the incidents. `variants` holds their alerts by incident ID.
-    fn of(
+    fn from_incidents(
         incidents: &[Arc<Incident>],
         mut variants: BTreeMap<String, Vec<Variant>>,
     ) -> Result<Self, ApiError> {
         let mut by_origin: BTreeMap<OriginKey, (&Incident, Vec<Variant>)> = BTreeMap::new();
         for incident in incidents {
-            let (_, own) = by_origin
+            let (_, origin_variants) = by_origin
                 .entry(incident.origin.key)
                 .or_insert((incident, Vec::new()));
-            own.extend(
+            origin_variants.extend(
                 variants
                     .remove(&incident.id.to_string())
                     .unwrap_or_default(),
             );
         }
 
-        // A job's command often includes the host name, so it may differ between the incidents.
+        // A job's command often includes the hostname, so it may differ between incidents.
         let mut job_names = BTreeSet::new();
         let mut combined: Option<Self> = None;
         for (incident, variants) in by_origin.into_values() {
-            let mut activity = Self::of_origin(incident, &variants)?;
+            let mut activity = Self::for_origin(incident, &variants)?;
             if incident.origin.kind == OriginKind::Job {
-                let name = activity.selector.test_mut("origin.name");
-                job_names.extend(name.map(|test| std::mem::take(&mut test.value)));
+                let name = activity.selector.predicate_mut("origin.name");
+                job_names.extend(name.map(|predicate| std::mem::take(&mut predicate.value)));
             }
             match &mut combined {
                 Some(combined) => combined.merge(activity)?,
@@ -544,27 +565,27 @@ impl Activity {
             }
         }
 
-        let mut combined = combined.ok_or_else(|| rejected("no incident is given".to_owned()))?;
+        let mut combined = combined.ok_or_else(|| rejected("no incidents specified".to_owned()))?;
         if !job_names.is_empty()
-            && let Some(test) = combined.selector.test_mut("origin.name")
+            && let Some(predicate) = combined.selector.predicate_mut("origin.name")
         {
-            *test = any_of("origin.name", &job_names);
+            *predicate = any_of("origin.name", &job_names);
         }
         Ok(combined)
     }
 
-    fn of_origin(incident: &Incident, variants: &[Variant]) -> Result<Self, ApiError> {
-        let by_selector = select(incident, variants)?;
+    fn for_origin(incident: &Incident, variants: &[Variant]) -> Result<Self, ApiError> {
+        let by_selector = group_by_selector(incident, variants)?;
         let has_other_selectors = by_selector.len() > 1;
-        let (selector, selected) = by_selector
+        let (selector, selection) = by_selector
             .into_iter()
-            .max_by_key(|(_, selected)| selected.alerts)
-            .expect("`select` fails if there are no alerts");
+            .max_by_key(|(_, selection)| selection.alerts)
+            .expect("`group_by_selector` fails if there are no alerts");
 
         Ok(Self {
-            all_rules: selected.rules.clone(),
+            all_rules: selection.rules.clone(),
             selector,
-            selected,
+            selection,
             has_other_selectors,
         })
     }
@@ -577,50 +598,53 @@ impl Activity {
             });
         }
 
-        self.selected
+        self.selection
             .rules
-            .retain(|it| other.selected.rules.contains(it));
-        self.selected
+            .retain(|rule| other.selection.rules.contains(rule));
+        self.selection
             .programs
-            .retain(|it| other.selected.programs.contains(it));
-        self.selected.hostnames.extend(other.selected.hostnames);
+            .retain(|program| other.selection.programs.contains(program));
+        self.selection.hostnames.extend(other.selection.hostnames);
         self.all_rules.extend(other.all_rules);
         self.has_other_selectors |= other.has_other_selectors;
         Ok(())
     }
 
-    /// Returns the tests for the origin, with the requested addresses and hosts.
-    fn tests(
+    /// Returns the predicates for the origin, using the requested addresses and hosts.
+    fn predicates(
         &self,
         origin: &Origin,
         request: &rest::NewSilenceProposal,
-    ) -> Result<Vec<Test>, ApiError> {
+    ) -> Result<Vec<Predicate>, ApiError> {
         let mut selector = self.selector.clone();
         if let Some(addresses) = &request.addresses {
-            let test = selector.test_mut("origin.address");
-            let test = test.filter(|_| is_remote_login(origin)).ok_or_else(|| {
-                ApiError::parameter(
-                    "addresses",
-                    "the origin is not an SSH login",
-                    "leave it out",
-                )
-            })?;
+            let predicate = selector.predicate_mut("origin.address");
+            let predicate = predicate
+                .filter(|_| is_remote_login(origin))
+                .ok_or_else(|| {
+                    ApiError::parameter(
+                        "addresses",
+                        "the origin is not an SSH login",
+                        "omit this parameter",
+                    )
+                })?;
             addresses
                 .iter()
-                .try_for_each(|it| check_address_pattern(it))?;
-            *test = any_pattern("origin.address", "addresses", addresses)?;
+                .try_for_each(|address| check_address_pattern(address))?;
+            *predicate = any_pattern("origin.address", "addresses", addresses)?;
         }
 
-        let mut tests = selector.tests_for(&self.selected);
-        tests.extend(match &request.hosts {
+        let mut predicates = selector.predicates_for(&self.selection);
+        predicates.extend(match &request.hosts {
             Some(hosts) if hosts.iter().any(|host| host == "*") => None,
             Some(hosts) => Some(any_pattern("hostname", "hosts", hosts)?),
-            None => has_host(origin).then(|| any_of("hostname", &self.selected.hostnames)),
+            None => has_host(origin).then(|| any_of("hostname", &self.selection.hostnames)),
         });
-        Ok(tests)
+        Ok(predicates)
     }
 
-    /// Describes what a silence for these rules leaves out, and why its origin may be weak.
+    /// Returns warnings about alerts that the silence doesn't cover and origins that are easy to
+    /// impersonate.
     fn warnings(
         &self,
         origin: &Origin,
@@ -631,8 +655,14 @@ impl Activity {
         let mut warnings = Vec::from_iter(
             uncovered.map(|rule| format!("\"{rule}\" is not covered and will still alert")),
         );
-        if let Some(hosts) = matchers.iter().find(|it| it.parts().0 == "hostname")
-            && let Some(host) = self.selected.hostnames.iter().find(|it| !hosts.accepts(it))
+        if let Some(hosts) = matchers
+            .iter()
+            .find(|matcher| matcher.parts().0 == "hostname")
+            && let Some(host) = self
+                .selection
+                .hostnames
+                .iter()
+                .find(|host| !hosts.accepts(host))
         {
             warnings.push(format!("host {host} is not covered and will still alert"));
         }
@@ -643,7 +673,7 @@ impl Activity {
         let is_loopback = origin
             .address
             .parse()
-            .is_ok_and(|it: IpAddr| it.is_loopback());
+            .is_ok_and(|address: IpAddr| address.is_loopback());
         if origin.kind == OriginKind::Login && (is_loopback || !is_remote_login(origin)) {
             warnings.push(format!(
                 "anyone who can log in as {} may be able to use this origin, from any address",
@@ -660,31 +690,31 @@ impl Activity {
     }
 }
 
-/// Returns a test that accepts exactly these values.
-fn any_of(field: &'static str, values: &BTreeSet<String>) -> Test {
+/// Returns a predicate that matches exactly these values.
+fn any_of(field: &'static str, values: &BTreeSet<String>) -> Predicate {
     let (operator, value) = match Vec::from_iter(values).as_slice() {
         [value] => ("=", (*value).clone()),
         values => (
             "=~",
-            Vec::from_iter(values.iter().map(|it| escape(it))).join("|"),
+            Vec::from_iter(values.iter().map(|value| escape(value))).join("|"),
         ),
     };
-    Test {
+    Predicate {
         field,
         operator,
         value,
     }
 }
 
-/// Rejects host names, which would never match, and a lone `*`, which would also match logins
+/// Rejects hostnames, which would never match, and a lone `*`, which would also match logins
 /// without an address, such as the console.
 fn check_address_pattern(pattern: &str) -> Result<(), ApiError> {
-    let is_allowed = |it: char| it.is_ascii_hexdigit() || ".:*".contains(it);
+    let is_allowed = |c: char| c.is_ascii_hexdigit() || ".:*".contains(c);
     if pattern.contains(['.', ':']) && pattern.trim().chars().all(is_allowed) {
         return Ok(());
     }
 
-    let hint = "IP addresses, where * matches any text, as in 192.0.2.*";
+    let hint = "use IP addresses with optional * wildcards, such as 192.0.2.*";
     Err(ApiError::parameter(
         "addresses",
         format!("invalid address `{pattern}`"),
@@ -692,28 +722,33 @@ fn check_address_pattern(pattern: &str) -> Result<(), ApiError> {
     ))
 }
 
-/// Returns a test for the user's patterns in a request parameter. `*` matches any text.
+/// Builds a predicate from the wildcard patterns in a request parameter.
 fn any_pattern(
     field: &'static str,
     parameter: &'static str,
     patterns: &[String],
-) -> Result<Test, ApiError> {
+) -> Result<Predicate, ApiError> {
     let patterns = Vec::from_iter(patterns.iter().map(|pattern| pattern.trim()));
-    if patterns.is_empty() || patterns.iter().any(|it| it.is_empty() || it.contains('/')) {
-        let hint = "one or more values, where * matches any text, as in web-* or 192.0.2.*";
+    if patterns.is_empty()
+        || patterns
+            .iter()
+            .any(|pattern| pattern.is_empty() || pattern.contains('/'))
+    {
+        let hint =
+            "specify one or more values with optional * wildcards, such as web-* or 192.0.2.*";
         return Err(ApiError::parameter(parameter, "empty or invalid", hint));
     }
 
     let to_regex = |pattern: &str| Vec::from_iter(pattern.split('*').map(escape)).join(".*");
-    Ok(Test {
+    Ok(Predicate {
         field,
         operator: "=~",
         value: Vec::from_iter(patterns.into_iter().map(to_regex)).join("|"),
     })
 }
 
-/// Escapes a text for a regular expression. Senders choose these texts, and must not be able to
-/// widen a silence with them.
+/// Escapes regex metacharacters. Senders control these strings and must not be able to use them to
+/// widen a silence.
 fn escape(text: &str) -> String {
     let mut escaped = String::new();
     for character in text.chars() {
@@ -725,10 +760,10 @@ fn escape(text: &str) -> String {
     escaped
 }
 
-impl Test {
-    /// Returns the matcher, unless it is too long for a silence.
+impl Predicate {
+    /// Compiles the predicate. Returns `None` if it is too long for a silence.
     fn compile(&self) -> Option<Matcher> {
-        let matcher = Matcher::of_parts(self.field, self.operator, &self.value).ok()?;
+        let matcher = Matcher::from_parts(self.field, self.operator, &self.value).ok()?;
         (matcher.to_string().len() <= TEXT_BYTES_MAX).then_some(matcher)
     }
 }
@@ -738,13 +773,13 @@ mod tests {
     use super::*;
 
     fn alert_in_pod(pod: &str) -> Alert {
-        Variant::of([("k8s.ns.name", "shop"), ("k8s.pod.name", pod)]).to_alert()
+        Variant::from_fields([("k8s.ns.name", "shop"), ("k8s.pod.name", pod)]).to_alert()
     }
 
-    /// The names consist of a beginning and up to three of the parts that Kubernetes or people
-    /// append. The tests for the workload of each name are tried on all names.
+    /// Generates pod names with up to three suffixes, then checks each workload's predicates
+    /// against every name.
     #[test]
-    fn pod_tests_accept_exactly_the_pods_of_the_workload() {
+    fn pod_predicates_match_exactly_one_workload() {
         let parts = [
             "",
             "-0",
@@ -765,12 +800,15 @@ mod tests {
         let alerts: Vec<Alert> = names.iter().map(|name| alert_in_pod(name)).collect();
         let workloads: Vec<_> = alerts.iter().map(Alert::workload).collect();
 
-        // The beginning `axb` is there only to catch an unescaped dot in `a.b`.
+        // The `axb` prefix exists only to catch an unescaped dot in `a.b`.
         let mut examples = BTreeMap::from_iter(workloads.iter().flatten().zip(&alerts));
         examples.retain(|workload, _| workload.contains('.'));
         for (workload, example) in examples {
-            let tests = pod_tests("k8s.pod.name", example).unwrap();
-            let matchers: Vec<Matcher> = tests.iter().map(|test| test.compile().unwrap()).collect();
+            let predicates = pod_predicates("k8s.pod.name", example).unwrap();
+            let matchers: Vec<Matcher> = predicates
+                .iter()
+                .map(|predicate| predicate.compile().unwrap())
+                .collect();
 
             for (name, other) in names.iter().zip(&workloads) {
                 let is_accepted = matchers.iter().all(|matcher| matcher.accepts(name));
@@ -784,7 +822,7 @@ mod tests {
     }
 
     #[test]
-    fn list_accepts_only_its_values() {
+    fn any_of_matches_only_listed_values() {
         let hostnames: BTreeSet<String> = (0..50)
             .map(|number| format!("node-{number}.example.org"))
             .collect();

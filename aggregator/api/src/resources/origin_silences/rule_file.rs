@@ -8,17 +8,22 @@ use std::fmt::Write as _;
 
 use uuid::Uuid;
 
-use super::Test;
+use super::Predicate;
 
-/// Returns a rule file that excludes the events that pass all `tests` from `rules`. Returns `None`
+/// Returns a rule file that exempts events matching all `predicates` from `rules`. Returns `None`
 /// if the alerts don't come from rule files.
-pub(super) fn write(rules: &BTreeSet<String>, tests: &[Test]) -> Option<String> {
-    let source = tests.iter().find(|test| test.field == "source")?;
+pub(super) fn write(rules: &BTreeSet<String>, predicates: &[Predicate]) -> Option<String> {
+    let source = predicates
+        .iter()
+        .find(|predicate| predicate.field == "source")?;
     if !matches!(&*source.value, "syscall" | "k8s_audit") {
         return None;
     }
 
-    let comparisons = tests.iter().filter(|test| *test != source).map(comparison);
+    let comparisons = predicates
+        .iter()
+        .filter(|predicate| *predicate != source)
+        .map(comparison);
     let condition = Vec::from_iter(comparisons).join("\n    and ");
     let (hash, _) = Uuid::new_v5(&Uuid::nil(), condition.as_bytes()).as_u64_pair();
     let name = format!("expected_origin_{hash:016x}");
@@ -39,32 +44,32 @@ pub(super) fn write(rules: &BTreeSet<String>, tests: &[Test]) -> Option<String> 
     Some(lines.join("\n") + "\n")
 }
 
-fn comparison(test: &Test) -> String {
-    let field = match test.field {
+fn comparison(predicate: &Predicate) -> String {
+    let field = match predicate.field {
         "hostname" => "evt.hostname",
         field => field,
     };
-    let value = quote(&test.value);
+    let value = quote(&predicate.value);
 
-    match test.operator {
+    match predicate.operator {
         "=~" => format!("{field} regex {value}"),
         "!~" => format!("not {field} regex {value}"),
-        _ if test.value.is_empty() => format!("(not {field} exists or {field} = {value})"),
+        _ if predicate.value.is_empty() => format!("(not {field} exists or {field} = {value})"),
         _ => format!("{field} = {value}"),
     }
 }
 
-/// Quotes an attacker-chosen value so that neither YAML nor the condition parser interprets it.
+/// Quotes an attacker-controlled value so that neither YAML nor the condition parser interprets it.
 fn quote(value: &str) -> String {
     // The rule loader expands a list name between two delimiters, even inside quotes.
     const DELIMITERS: [char; 5] = [' ', '(', ')', ',', '='];
-    let may_name_list = value.matches(DELIMITERS).count() >= 2;
+    let may_contain_list_name = value.matches(DELIMITERS).count() >= 2;
 
     let mut escaped = String::new();
     for byte in value.bytes() {
         let character = char::from(byte);
         let is_safe = if DELIMITERS.contains(&character) {
-            !may_name_list
+            !may_contain_list_name
         } else {
             byte.is_ascii_graphic() && !matches!(character, '"' | '\\')
         };
@@ -90,13 +95,20 @@ mod tests {
         - {list: shells, items: [sh, '"a b"']}
         - {rule: "It's: #1", desc: d, condition: evt.type = execve, output: o, priority: INFO}"#;
 
-    /// Loads the file for a test of `origin.name`, and returns the names that no longer alert.
+    /// Generates and loads a rule file for the `accepted` origin names, and returns which of
+    /// `names` no longer alert.
     fn excluded(accepted: &[&str], names: &[Value]) -> Vec<Value> {
-        let test = |field, values: &[&str]| {
-            any_of(field, &values.iter().map(|it| (*it).to_owned()).collect())
+        let predicate = |field, values: &[&str]| {
+            any_of(
+                field,
+                &values.iter().map(|value| (*value).to_owned()).collect(),
+            )
         };
-        let tests = [test("source", &["syscall"]), test("origin.name", accepted)];
-        let file = write(&["It's: #1".to_owned()].into(), &tests).unwrap();
+        let predicates = [
+            predicate("source", &["syscall"]),
+            predicate("origin.name", accepted),
+        ];
+        let file = write(&["It's: #1".to_owned()].into(), &predicates).unwrap();
 
         let files = [RULES.to_owned(), file].map(|text| RuleFile {
             name: "f".into(),

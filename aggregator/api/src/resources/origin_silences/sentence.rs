@@ -1,23 +1,23 @@
-//! Describes any silence in one sentence. The sentence is derived from the matchers instead of being
-//! stored, so it stays accurate when somebody edits the silence.
+//! Summarizes a silence in one sentence. The sentence is derived from the matchers instead of being
+//! stored, so it stays accurate when the silence is edited.
 
 use tiercel_alert::{Origin, OriginKey, OriginKind};
 use tiercel_detection::search::matcher::Matcher;
 
-use super::{AUDITED_POD, METACHARACTERS, POD, Test, administration, workload_tests};
+use super::{AUDIT_POD, METACHARACTERS, POD, Predicate, administration, workload_predicates};
 
-/// Longer lists are cut off after this many values.
+/// Lists are truncated after this many values.
 const LISTED_MAX: usize = 3;
 
 /// Returns a sentence such as `Silences "Shell copied" from service nginx, on web-1.`
 pub(crate) fn describe<'a>(matchers: impl IntoIterator<Item = &'a Matcher>) -> String {
-    let mut rest = Undescribed(matchers.into_iter().collect());
+    let mut rest = RemainingMatchers(matchers.into_iter().collect());
 
     let rules = rest.take_rules();
     let origin = rest.take_origin().or_else(|| rest.take_workload());
     let hosts = match rest.take_values("hostname") {
         Some(hosts) => format!(", on {}", list(&hosts, "and")),
-        None if rest.tests("hostname") => String::new(),
+        None if rest.has_field("hostname") => String::new(),
         None => ", on all hosts".to_owned(),
     };
 
@@ -26,10 +26,10 @@ pub(crate) fn describe<'a>(matchers: impl IntoIterator<Item = &'a Matcher>) -> S
         || rest
             .0
             .iter()
-            .any(|it| it.parts() == ("origin.kind", "=", ""))
+            .any(|matcher| matcher.parts() == ("origin.kind", "=", ""))
     {
         rest.0
-            .retain(|it| !matches!(it.parts(), (_, "=", "") | ("source", "=", _)));
+            .retain(|matcher| !matches!(matcher.parts(), (_, "=", "") | ("source", "=", _)));
     }
 
     let origin = origin.map(|origin| format!(" from {origin}"));
@@ -42,16 +42,19 @@ pub(crate) fn describe<'a>(matchers: impl IntoIterator<Item = &'a Matcher>) -> S
 }
 
 /// The matchers that the sentence hasn't covered yet.
-struct Undescribed<'a>(Vec<&'a Matcher>);
+struct RemainingMatchers<'a>(Vec<&'a Matcher>);
 
-impl Undescribed<'_> {
-    fn tests(&self, field: &str) -> bool {
+impl RemainingMatchers<'_> {
+    fn has_field(&self, field: &str) -> bool {
         self.0.iter().any(|matcher| matcher.parts().0 == field)
     }
 
     /// Removes the matcher for a field if it's a plain list of values, and returns the values.
     fn take_values(&mut self, field: &str) -> Option<Vec<String>> {
-        let index = self.0.iter().position(|it| it.parts().0 == field)?;
+        let index = self
+            .0
+            .iter()
+            .position(|matcher| matcher.parts().0 == field)?;
         let values = match self.0[index].parts() {
             (_, "=", value) => vec![value.to_owned()],
             (_, "=~", pattern) => alternatives(pattern)?,
@@ -76,13 +79,15 @@ impl Undescribed<'_> {
 
     fn take_origin(&mut self) -> Option<String> {
         let kinds = [OriginKind::Login, OriginKind::Job, OriginKind::Service];
-        let is_kind =
-            |it: &Matcher, kind: OriginKind| it.parts() == ("origin.kind", "=", kind.name());
+        let is_kind = |matcher: &Matcher, kind: OriginKind| {
+            matcher.parts() == ("origin.kind", "=", kind.name())
+        };
         let kind = kinds
             .into_iter()
-            .find(|kind| self.0.iter().any(|it| is_kind(it, *kind)))?;
+            .find(|kind| self.0.iter().any(|matcher| is_kind(matcher, *kind)))?;
 
-        // Unless all parts are spelled out, the matchers select more than one origin.
+        // All three fields need a matcher. Otherwise, the silence isn't limited to specific
+        // origins.
         let mut rest = Self(self.0.clone());
         let mut take = |field| Some(list(&rest.take_values(field)?, "or").into());
         let origin = Origin {
@@ -94,25 +99,29 @@ impl Undescribed<'_> {
             name: take("origin.name")?,
         };
 
-        rest.0.retain(|it| !is_kind(it, kind));
+        rest.0.retain(|matcher| !is_kind(matcher, kind));
         *self = rest;
         Some(origin.describe())
     }
 
     fn take_workload(&mut self) -> Option<String> {
-        let is_same =
-            |it: &Matcher, test: &Test| it.parts() == (test.field, test.operator, &*test.value);
+        let is_same = |matcher: &Matcher, predicate: &Predicate| {
+            matcher.parts() == (predicate.field, predicate.operator, &*predicate.value)
+        };
 
-        let (name, tests) = POD.into_iter().chain(AUDITED_POD).find_map(|field| {
-            let matcher = self.0.iter().find(|it| it.parts().0 == field)?;
+        let (name, predicates) = POD.into_iter().chain(AUDIT_POD).find_map(|field| {
+            let matcher = self.0.iter().find(|matcher| matcher.parts().0 == field)?;
             let (prefix, _) = matcher.parts().2.split_once('(')?;
             let name = alternatives(prefix)?.pop()?;
-            let tests = workload_tests(field, &name);
-            is_same(matcher, tests.first()?).then_some((name, tests))
+            let predicates = workload_predicates(field, &name);
+            is_same(matcher, predicates.first()?).then_some((name, predicates))
         })?;
 
-        self.0
-            .retain(|it| !tests.iter().any(|test| is_same(it, test)));
+        self.0.retain(|matcher| {
+            !predicates
+                .iter()
+                .any(|predicate| is_same(matcher, predicate))
+        });
         Some(format!("workload {name}"))
     }
 }
@@ -127,12 +136,8 @@ fn alternatives(pattern: &str) -> Option<Vec<String>> {
     while let Some(character) = characters.next() {
         match character {
             '|' => values.push(std::mem::take(&mut value)),
-            '\\' => value.push(
-                characters
-                    .next()
-                    .filter(|it| METACHARACTERS.contains(*it))?,
-            ),
-            '.' => value.push(characters.next().filter(|it| *it == '*')?),
+            '\\' => value.push(characters.next().filter(|c| METACHARACTERS.contains(*c))?),
+            '.' => value.push(characters.next().filter(|c| *c == '*')?),
             _ if METACHARACTERS.contains(character) => return None,
             _ => value.push(character),
         }
@@ -143,7 +148,7 @@ fn alternatives(pattern: &str) -> Option<Vec<String>> {
 }
 
 fn list(values: &[String], conjunction: &str) -> String {
-    // A wildcard can stand for anything, so it must not disappear in "and 2 more".
+    // A wildcard can match anything, so never hide one behind "and 2 more".
     if values.len() > LISTED_MAX && !values.iter().any(|value| value.contains('*')) {
         let (listed, others) = values.split_at(LISTED_MAX);
         return format!("{} {conjunction} {} more", listed.join(", "), others.len());
@@ -161,7 +166,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn sentence_never_sounds_narrower_than_its_matchers() {
+    fn description_never_understates_matchers() {
         for (matchers, expected) in [
             ("hostname = db-1", "all alerts, on db-1"),
             ("hostname != db-1", "all alerts where hostname != db-1"),
@@ -177,7 +182,9 @@ mod tests {
                 "all alerts where k8s.pod.name =~ cart(-0)|.*, on all hosts",
             ),
         ] {
-            let matchers = matchers.split(';').map(|it| Matcher::parse(it).unwrap());
+            let matchers = matchers
+                .split(';')
+                .map(|text| Matcher::parse(text).unwrap());
             let sentence = describe(&Vec::from_iter(matchers));
             assert_eq!(sentence, format!("Silences {expected}."));
         }
@@ -185,8 +192,12 @@ mod tests {
 
     #[test]
     fn pod_patterns_are_described_as_a_workload() {
-        let tests = workload_tests("k8s.pod.name", "cart");
-        let matchers = Vec::from_iter(tests.iter().map(|test| test.compile().unwrap()));
+        let predicates = workload_predicates("k8s.pod.name", "cart");
+        let matchers = Vec::from_iter(
+            predicates
+                .iter()
+                .map(|predicate| predicate.compile().unwrap()),
+        );
         assert_eq!(
             describe(&matchers),
             "Silences all alerts from workload cart, on all hosts."

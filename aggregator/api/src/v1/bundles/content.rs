@@ -1,4 +1,4 @@
-//! Validates and compares the content of rule bundles.
+//! Rule bundle validation and diffing.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -11,29 +11,28 @@ use tiercel_detection::{Engine, LoadOptions, OutputContext, RuleFile, RuleSet};
 use tiercel_proto::v1::Bundle;
 use tiercel_rest::RuleBundleAdded;
 
-/// The built-in rules of agents of this release.
+/// The rules built into this release's agent.
 static BUILTIN: Dir<'_> = include_dir!("$CARGO_MANIFEST_DIR/../../detection/rules");
 
-/// Time limit for comparing two files. After this time, the diff is still correct but may be longer
-/// than necessary.
+/// Timeout for diffing two files. If it expires, the diff is still correct but may not be minimal.
 const DIFF_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// A bundle whose rules load and pass their examples.
-pub(super) struct Checked {
-    /// The number of rules, the number of examples and the warnings.
+pub(super) struct ValidatedBundle {
+    /// Rule and example counts, plus any warnings.
     pub(super) results: RuleBundleAdded,
     /// The names of all rules, including disabled ones.
     pub(super) rule_names: BTreeSet<String>,
 }
 
 /// Loads the rules and runs their examples, as the agents will. Returns all errors if that fails.
-pub(super) fn check(bundle: &Bundle) -> Result<Checked, Vec<String>> {
+pub(super) fn check(bundle: &Bundle) -> Result<ValidatedBundle, Vec<String>> {
     let mut names = BTreeSet::new();
     if let Some(file) = bundle.files.iter().find(|file| !names.insert(&file.name)) {
-        return Err(vec![format!("two files have the name {}", file.name)]);
+        return Err(vec![format!("duplicate file name {}", file.name)]);
     }
 
-    // `builtin` says that the bundle extends the built-in rules, which are then loaded first.
+    // Load the built-in rules first so that the bundle can extend them.
     let mut files = if bundle.builtin {
         builtin()
     } else {
@@ -49,7 +48,7 @@ pub(super) fn check(bundle: &Bundle) -> Result<Checked, Vec<String>> {
         return Err(report.errors().map(ToString::to_string).collect());
     }
     if report.rules_enabled == 0 {
-        return Err(vec!["no rule is enabled".to_owned()]);
+        return Err(vec!["no rules are enabled".to_owned()]);
     }
 
     let rule_names = rules
@@ -70,7 +69,7 @@ pub(super) fn check(bundle: &Bundle) -> Result<Checked, Vec<String>> {
         warnings,
         ..RuleBundleAdded::default()
     };
-    Ok(Checked {
+    Ok(ValidatedBundle {
         results,
         rule_names,
     })
@@ -94,7 +93,7 @@ fn builtin() -> Vec<RuleFile> {
         .collect()
 }
 
-/// Returns the changes of the files and of their order, as `diff -u`.
+/// Returns a unified diff of the files' contents and load order.
 pub(super) fn diff(before: &Bundle, after: &Bundle) -> String {
     let names: BTreeSet<_> = before
         .files
@@ -103,9 +102,9 @@ pub(super) fn diff(before: &Bundle, after: &Bundle) -> String {
         .map(|file| &file.name)
         .collect();
 
-    let mut diff = diff_text("(files)", &order(before), &order(after));
+    let mut diff = diff_text("(files)", &load_order(before), &load_order(after));
     for name in names {
-        diff += &diff_text(name, text_of(before, name), text_of(after, name));
+        diff += &diff_text(name, file_text(before, name), file_text(after, name));
     }
     diff
 }
@@ -121,7 +120,7 @@ fn diff_text(name: &str, before: &str, after: &str) -> String {
         .to_string()
 }
 
-fn text_of<'a>(bundle: &'a Bundle, name: &str) -> &'a str {
+fn file_text<'a>(bundle: &'a Bundle, name: &str) -> &'a str {
     bundle
         .files
         .iter()
@@ -129,8 +128,8 @@ fn text_of<'a>(bundle: &'a Bundle, name: &str) -> &'a str {
         .map_or("", |file| &file.text)
 }
 
-/// Returns the names of the files in the order in which they are loaded, one in each line.
-fn order(bundle: &Bundle) -> String {
+/// Returns the file names in load order, one per line.
+fn load_order(bundle: &Bundle) -> String {
     let builtin = bundle.builtin.then_some("(built-in rules)");
     builtin
         .into_iter()

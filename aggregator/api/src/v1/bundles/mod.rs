@@ -19,18 +19,18 @@ use tokio::task::spawn_blocking;
 
 use self::removals::Removals;
 use crate::auth::Principal;
-use crate::resources::search::STOPPING;
+use crate::resources::search::SHUTTING_DOWN;
 use crate::server::consistency::Consistency;
 use crate::server::extract::{Json, Path, UrlQuery};
 use crate::{Api, ApiError};
 
-/// Limit for the agents that are named for a bundle.
-const AGENTS_MAX: usize = 10;
+/// Maximum number of failed agents listed per bundle.
+const LISTED_FAILURES_MAX: usize = 10;
 
-/// Limit for a comment, and for all matchers of a selector. Every member keeps them in memory.
+/// Maximum size of a comment or a whole selector. Every member keeps both in memory.
 const TEXT_BYTES_MAX: usize = 1 << 10;
 
-const STATUS_HINT: &str = "`tiercelctl rules status` shows the bundles";
+const STATUS_HINT: &str = "run `tiercelctl rules status` to list bundles";
 
 /// Lists the bundles.
 pub(crate) async fn list(
@@ -39,20 +39,20 @@ pub(crate) async fn list(
 ) -> Result<Json<rest::RuleBundles>, ApiError> {
     query.wait(&api).await?;
     let now = api.view.now();
-    let mut found = rest::RuleBundles::default();
+    let mut response = rest::RuleBundles::default();
     api.view.read(&mut |state| {
         let bundles = state.rule_bundles();
         let reports: Vec<_> = bundles.reports(state.agents()).collect();
-        found.bundles.extend(
+        response.bundles.extend(
             bundles
                 .iter()
                 .map(|rollout| describe(rollout, bundles, &reports, now)),
         );
     });
-    Ok(Json(found))
+    Ok(Json(response))
 }
 
-/// Shows what a bundle has changed for its pool.
+/// Returns the diff between a bundle and its pool's previous bundle.
 pub(crate) async fn diff(
     State(api): State<Arc<Api>>,
     Path(version): Path<u64>,
@@ -69,14 +69,14 @@ pub(crate) async fn diff(
     };
     spawn_blocking(compare)
         .await
-        .map_err(|_| STOPPING)?
+        .map_err(|_| SHUTTING_DOWN)?
         .map(Json)
 }
 
-/// Validates a bundle and starts its rollout. Only the agents can decide whether to trust its
-/// signature, because only they know the trusted keys.
+/// Validates a bundle and starts its rollout. Whether the signer is trusted is up to the agents,
+/// which hold the list of trusted keys.
 pub(crate) async fn push(
-    sender: Principal,
+    principal: Principal,
     State(api): State<Arc<Api>>,
     Json(body): Json<rest::NewRuleBundle>,
 ) -> Result<Json<rest::RuleBundleAdded>, ApiError> {
@@ -84,31 +84,39 @@ pub(crate) async fn push(
 
     let dry_run = body.dry_run;
     let reader = api.clone();
-    let (bundle, added) = spawn_blocking(move || validate(&reader, &body))
+    let (bundle, response) = spawn_blocking(move || validate(&reader, &body))
         .await
-        .map_err(|_| STOPPING)??;
+        .map_err(|_| SHUTTING_DOWN)??;
 
-    if !dry_run && !added.unchanged {
-        let outdated = "another bundle was pushed meanwhile; push again";
-        apply(&api, &sender, BundleChange::Push(bundle), outdated).await?;
+    if !dry_run && !response.unchanged {
+        let conflict_message = "another bundle was pushed concurrently; try again";
+        apply(
+            &api,
+            &principal,
+            BundleChange::Push(bundle),
+            conflict_message,
+        )
+        .await?;
     }
-    Ok(Json(added))
+    Ok(Json(response))
 }
 
-/// Promotes a bundle to its pool without the results of its canary nodes.
+/// Promotes a bundle to its pool without waiting for canary results.
 pub(crate) async fn promote(
-    sender: Principal,
+    principal: Principal,
     State(api): State<Arc<Api>>,
     Path(version): Path<u64>,
 ) -> Result<Json<rest::Empty>, ApiError> {
     let change = BundleChange::Promote { version };
-    let outdated = "the bundle is already promoted or rolled back";
-    apply(&api, &sender, change, outdated).await.map(Json)
+    let conflict_message = "the bundle has already been promoted or rolled back";
+    apply(&api, &principal, change, conflict_message)
+        .await
+        .map(Json)
 }
 
 /// Rolls back a bundle.
 pub(crate) async fn rollback(
-    sender: Principal,
+    principal: Principal,
     State(api): State<Arc<Api>>,
     Path(version): Path<u64>,
     Json(body): Json<rest::Rollback>,
@@ -117,32 +125,36 @@ pub(crate) async fn rollback(
         version,
         pool: body.pool,
     };
-    apply(&api, &sender, change, "the bundle is already rolled back")
-        .await
-        .map(Json)
+    apply(
+        &api,
+        &principal,
+        change,
+        "the bundle has already been rolled back",
+    )
+    .await
+    .map(Json)
 }
 
-/// Commits a change. `outdated` is the error message for a change that no longer fits the state of
-/// the rollout.
+/// Commits a change. Fails with `conflict_message` if the rollout's state no longer allows it.
 async fn apply(
     api: &Api,
-    sender: &Principal,
+    principal: &Principal,
     change: BundleChange,
-    outdated: &str,
+    conflict_message: &str,
 ) -> Result<rest::Empty, ApiError> {
     let rejected = |message: &str, hint: &str| ApiError::Rejected {
         message: message.into(),
         hint: hint.into(),
     };
 
-    let author = sender.confirmed_author(api)?;
+    let author = principal.confirmed_author(api)?;
     let action = UserAction::ChangeBundles(change);
     match api.view.apply_user_action(author, action).await? {
         Ok(()) => Ok(rest::Empty {}),
-        Err(UserActionError::Unknown) => Err(not_found()),
-        Err(UserActionError::Outdated) => Err(rejected(outdated, STATUS_HINT)),
+        Err(UserActionError::NotFound) => Err(not_found()),
+        Err(UserActionError::Outdated) => Err(rejected(conflict_message, STATUS_HINT)),
         Err(UserActionError::TooMany) => Err(rejected(
-            "there are too many pools",
+            "too many pools",
             "remove one with `tiercelctl rules rollback VERSION --pool`",
         )),
         Err(error) => Err(error.into()),
@@ -151,7 +163,7 @@ async fn apply(
 
 fn not_found() -> ApiError {
     ApiError::NotFound {
-        message: "this version is not stored".to_owned(),
+        message: "bundle version not found".to_owned(),
         hint: STATUS_HINT,
     }
 }
@@ -168,23 +180,21 @@ fn stored_content(
     signed?.open().ok().map(|(bundle, _)| bundle)
 }
 
-/// Checks that a new rule bundle can be rolled out to its pool (the agents that its selector
-/// matches). Returns the bundle to store, and a response with the test results and the diff. This
-/// function blocks.
+/// Checks that a new bundle can be rolled out to its pool. Returns the bundle to store and a
+/// response with the test results and diff. This function blocks.
 fn validate(
     api: &Api,
-    new: &rest::NewRuleBundle,
+    request: &rest::NewRuleBundle,
 ) -> Result<(Bundle, rest::RuleBundleAdded), ApiError> {
-    let (bundle, content) = parse(new)?;
-    let mut checked = content::check(&content).map_err(|errors| ApiError::InvalidParameter {
-        message: format!("the bundle is invalid:\n{}", errors.join("\n")),
-        hint: "the rules of the agents have not changed; files that extend the built-in rules \
-               need --builtin"
+    let (bundle, content) = parse(request)?;
+    let mut validated = content::check(&content).map_err(|errors| ApiError::InvalidParameter {
+        message: format!("invalid bundle:\n{}", errors.join("\n")),
+        hint: "no agent rules were changed; pass --builtin if your files extend the built-in rules"
             .to_owned(),
     })?;
 
-    // If only the version differs from the latest bundle of the pool, nothing is rolled out.
-    let latest = stored_content(api, |bundles| bundles.of_pool(&bundle.selector).next());
+    // Skip the rollout if the pool's latest bundle is identical apart from its version.
+    let latest = stored_content(api, |bundles| bundles.in_pool(&bundle.selector).next());
     let same_as_latest = latest.filter(|latest| {
         let renumbered = v1::Bundle {
             version: content.version,
@@ -194,60 +204,59 @@ fn validate(
     });
 
     if same_as_latest.is_none() {
-        let removals = Removals::find(api, &bundle, content.builtin, &checked.rule_names);
-        let warnings = removals.permit(new.remove_rules)?;
-        checked.results.warnings.extend(warnings);
+        let removals = Removals::find(api, &bundle, content.builtin, &validated.rule_names);
+        let warnings = removals.check(request.remove_rules)?;
+        validated.results.warnings.extend(warnings);
     }
 
     // The diff is against the pool's current bundle, or against an empty one if there is none.
     let current =
         stored_content(api, |bundles| bundles.current(&bundle.selector)).unwrap_or_default();
-    let added = rest::RuleBundleAdded {
+    let response = rest::RuleBundleAdded {
         version: same_as_latest.as_ref().unwrap_or(&content).version,
         unchanged: same_as_latest.is_some(),
         diff: content::diff(&current, &content),
-        ..checked.results
+        ..validated.results
     };
-    Ok((bundle, added))
+    Ok((bundle, response))
 }
 
 /// Decodes a posted bundle. Returns the signed form that the cluster stores, and its content.
-fn parse(new: &rest::NewRuleBundle) -> Result<(Bundle, v1::Bundle), ApiError> {
+fn parse(request: &rest::NewRuleBundle) -> Result<(Bundle, v1::Bundle), ApiError> {
     let decode = |name, text| {
         BASE64_STANDARD
             .decode(text)
-            .map_err(|error| ApiError::parameter(name, error, "Base64"))
+            .map_err(|error| ApiError::parameter(name, error, "expected Base64"))
     };
     let signed = v1::SignedBundle {
-        content: decode("content", &new.content)?.into(),
-        signature: decode("signature", &new.signature)?.into(),
+        content: decode("content", &request.content)?.into(),
+        signature: decode("signature", &request.signature)?.into(),
     };
 
-    // `open` verifies the signature. The agents decide whether they trust the key.
+    // This only verifies the signature. Agents decide whether to trust the signer.
     let (content, _signer) = signed
         .open()
         .map_err(|error| ApiError::parameter("content", error, "use `tiercelctl rules push`"))?;
 
-    check_length("comment", &new.comment)?;
+    check_length("comment", &request.comment)?;
     let bundle = Bundle {
         version: content.version,
         selector: parse_selector("selector", &content.selector)?,
         canary: parse_selector("canary", &content.canary)?,
         canary_period_ms: content.canary_period_seconds.saturating_mul(1000),
-        comment: new.comment.as_str().into(),
+        comment: request.comment.as_str().into(),
         content: signed.content,
         signature: signed.signature,
     };
     Ok((bundle, content))
 }
 
-/// Parses a selector. The matchers are sorted, so that their order does not affect which pool the
-/// selector names.
-fn parse_selector(name: &str, texts: &[String]) -> Result<Matchers, ApiError> {
-    check_length(name, &texts.concat())?;
-    let matchers: Result<Vec<_>, _> = texts.iter().map(|text| Matcher::parse(text)).collect();
-    let mut matchers =
-        matchers.map_err(|error| ApiError::parameter(name, error, "a matcher such as pool=gpu"))?;
+/// Parses a selector, sorting its matchers so that any order identifies the same pool.
+fn parse_selector(name: &str, inputs: &[String]) -> Result<Matchers, ApiError> {
+    check_length(name, &inputs.concat())?;
+    let matchers: Result<Vec<_>, _> = inputs.iter().map(|text| Matcher::parse(text)).collect();
+    let mut matchers = matchers
+        .map_err(|error| ApiError::parameter(name, error, "expected a matcher such as pool=gpu"))?;
     matchers.sort_by(|left, right| left.parts().cmp(&right.parts()));
     Ok(Matchers::new(matchers))
 }
@@ -257,14 +266,13 @@ fn check_length(name: &str, text: &str) -> Result<(), ApiError> {
         return Err(ApiError::parameter(
             name,
             "too long",
-            format!("at most {TEXT_BYTES_MAX} bytes"),
+            format!("use at most {TEXT_BYTES_MAX} bytes"),
         ));
     }
     Ok(())
 }
 
-/// Converts the rollout of a bundle for a response. `reports` has, for each agent, which version is
-/// assigned to it and which version it runs.
+/// Converts a rollout to its REST representation.
 fn describe(
     rollout: &Rollout,
     bundles: &RuleBundles,
@@ -288,8 +296,6 @@ fn describe(
         .current(selector)
         .is_some_and(|current| current.bundle.version == *version);
 
-    // A promoted bundle is superseded once its pool (the agents that its selector matches) has
-    // another current bundle. The message has the progress, or the reason for a rollback.
     let (state, message) = match &rollout.stage {
         Stage::Canary => (rest::RolloutState::Canary, progress(&assigned)),
         Stage::Promoted(_) if !is_current => (rest::RolloutState::Superseded, String::new()),
@@ -320,19 +326,18 @@ fn describe(
             .iter()
             .filter(|(_, report)| report.active == *version)
             .count(),
-        failures: failures.take(AGENTS_MAX).collect(),
+        failures: failures.take(LISTED_FAILURES_MAX).collect(),
     }
 }
 
-/// Describes the progress of a rollout. The text names an agent on which the bundle has failed, or
-/// else an agent that has not reported a result yet.
+/// Summarizes a rollout's progress by naming a failed agent or, if none failed, a pending agent.
 fn progress(assigned: &[(&Text, &BundleReport)]) -> String {
-    let open = assigned
+    let not_passed = assigned
         .iter()
         .filter(|(_, report)| report.result != BundleResult::Passed)
         .copied();
     let (pending, failed): (Vec<_>, Vec<_>) =
-        open.partition(|(_, report)| report.result == BundleResult::Pending);
+        not_passed.partition(|(_, report)| report.result == BundleResult::Pending);
     let (verb, agents) = if failed.is_empty() {
         ("waiting for", pending)
     } else {
@@ -340,7 +345,7 @@ fn progress(assigned: &[(&Text, &BundleReport)]) -> String {
     };
 
     match &agents[..] {
-        [] if assigned.is_empty() => "assigned to no agent".to_owned(),
+        [] if assigned.is_empty() => "not assigned to any agent".to_owned(),
         [] => String::new(),
         [(agent, _)] => format!("{verb} {agent}"),
         [(agent, _), others @ ..] => format!("{verb} {agent} and {} more", others.len()),

@@ -1,4 +1,4 @@
-//! Finds the rules that agents would lose with a new bundle, which replaces all rules of an agent.
+//! Detects the rules that agents would lose because a new bundle replaces their entire rule set.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,75 +10,75 @@ use super::{content, stored_content};
 use crate::resources::fleet_rules::Fleet;
 use crate::{Api, ApiError};
 
-/// How many rules and how many agents a message names.
+/// Maximum number of rules or agents listed in a message.
 const NAMES_MAX: usize = 10;
 
-const HINT: &str = "add the files of these rules to the sources, and --builtin for the built-in \
-                    rules; or confirm the removal with --remove-rules";
+const HINT: &str = "include the files that define these rules (pass --builtin for built-in rules), or confirm \
+     the removal with --remove-rules";
 
-/// What the agents that may get a bundle would lose.
+/// The rules that a bundle would remove from the agents that may receive it.
 #[derive(Debug, Default)]
 pub(super) struct Removals {
-    /// Enabled rules that the bundle lacks, and the agents that have them.
+    /// Enabled rules that are missing from the bundle.
     rules: BTreeSet<String>,
     agents: BTreeSet<String>,
-    /// Agents whose rules the cluster does not know, for example because they have just changed.
+    /// Agents whose rules are unknown to the cluster, for example because the rules just changed.
     unknown_agents: BTreeSet<String>,
 }
 
 impl Removals {
-    /// Finds the rules that agents would lose with `bundle`. `kept` has the names of the rules in
-    /// the bundle. With `keeps_builtin`, no built-in rule counts as lost: each agent keeps the
-    /// built-in rules of its own release, whose names can differ from those in the aggregator's
-    /// release.
+    /// Finds the rules that agents would lose with `bundle`. If `keeps_builtin` is set, built-in
+    /// rules are never reported: each agent keeps its own release's built-in rules, whose names may
+    /// differ from the aggregator's.
     pub(super) fn find(
         api: &Api,
         bundle: &Bundle,
         keeps_builtin: bool,
-        kept: &BTreeSet<String>,
+        bundle_rules: &BTreeSet<String>,
     ) -> Self {
-        // At first, every agent that may get the bundle is in `unknown_agents`. The loop below
-        // takes out each agent whose rule set the cluster knows.
-        let mut found = Self::default();
+        // Every recipient starts out as unknown and is removed below once its rule set is found.
+        let mut removals = Self::default();
         api.view.read(&mut |state| {
-            let receivers = state.agents().iter().filter(|(name, agent)| {
+            let recipients = state.agents().iter().filter(|(name, agent)| {
                 matches!(agent.state, AgentState::Connected | AgentState::Offline)
                     && may_receive(name, bundle, state.rule_bundles())
             });
-            found.unknown_agents = receivers.map(|(name, _)| name.to_string()).collect();
+            removals.unknown_agents = recipients.map(|(name, _)| name.to_string()).collect();
         });
 
         let is_kept = |name: &str, file: &str| {
-            kept.contains(name) || (keeps_builtin && file.starts_with(BUILTIN_DIRECTORY))
+            bundle_rules.contains(name) || (keeps_builtin && file.starts_with(BUILTIN_DIRECTORY))
         };
         let mut active_bundles = ActiveBundles::default();
         for set in Fleet::read(api).sets {
-            let lacking = set.enabled_rules();
-            let lacking = Vec::from_iter(lacking.filter(|(name, file)| !is_kept(name, file)));
+            let enabled = set.enabled_rules();
+            let missing = Vec::from_iter(enabled.filter(|(name, file)| !is_kept(name, file)));
 
             for agent in &set.agents {
-                let Some(agent) = found.unknown_agents.take(&**agent) else {
+                let Some(agent) = removals.unknown_agents.take(&**agent) else {
                     continue;
                 };
 
-                for (name, file) in &lacking {
+                for (name, file) in &missing {
                     if active_bundles.still_runs(api, &agent, name, file) {
-                        found.rules.insert((*name).to_owned());
-                        found.agents.insert(agent.clone());
+                        removals.rules.insert((*name).to_owned());
+                        removals.agents.insert(agent.clone());
                     }
                 }
             }
         }
-        found
+        removals
     }
 
-    /// Returns the warnings for the operator. Fails if rules would be lost without a confirmation.
-    pub(super) fn permit(&self, is_confirmed: bool) -> Result<Vec<String>, ApiError> {
+    /// Returns warnings for the operator, or an error if rules would be removed without
+    /// confirmation.
+    pub(super) fn check(&self, is_confirmed: bool) -> Result<Vec<String>, ApiError> {
         let mut warnings = Vec::new();
         if !self.rules.is_empty() {
-            let (rules, agents) = (some_of(&self.rules), some_of(&self.agents));
+            let (rules, agents) = (join_truncated(&self.rules), join_truncated(&self.agents));
             let message = format!(
-                "the bundle removes rules that nodes run now\n  rules: {rules}\n  nodes: {agents}"
+                "the bundle removes rules that are currently in use\n  rules: {rules}\n  nodes: \
+                 {agents}"
             );
             if !is_confirmed {
                 let hint = HINT.into();
@@ -88,29 +88,29 @@ impl Removals {
         }
 
         if !self.unknown_agents.is_empty() {
-            let agents = some_of(&self.unknown_agents);
+            let agents = join_truncated(&self.unknown_agents);
             warnings.push(format!(
-                "the cluster does not know the rules of these nodes, which may lose some: {agents}"
+                "these nodes may lose rules because their current rules are unknown: {agents}"
             ));
         }
         Ok(warnings)
     }
 }
 
-/// The names of the rules in the bundles that agents use, by version. The names are `None` if the
-/// bundle is no longer stored, or if this release cannot load it.
+/// Caches the rule names in each active bundle, by version. The value is `None` if the bundle is no
+/// longer stored or this release can't load it.
 #[derive(Debug, Default)]
 struct ActiveBundles(BTreeMap<u64, Option<BTreeSet<String>>>);
 
 impl ActiveBundles {
-    /// Returns whether an agent may still run a rule that it has described as a part of `file`.
+    /// Returns whether an agent may still be running a rule that it reported as coming from `file`.
     ///
-    /// The cluster learns that an agent has taken or left a bundle some seconds before it learns the
-    /// agent's new rules. The rules that this change has replaced are no loss.
+    /// When an agent switches bundles, its reported rules are stale for a few seconds. Rules that
+    /// the switch already removed must not count as lost.
     fn still_runs(&mut self, api: &Api, agent: &str, rule: &str, file: &str) -> bool {
         let mut version = 0;
         api.view
-            .read(&mut |state| version = state.rule_bundles().report_of(agent).active);
+            .read(&mut |state| version = state.rule_bundles().agent_report(agent).active);
         if version == 0 {
             return !file.starts_with(BUNDLE_DIRECTORY);
         }
@@ -123,22 +123,25 @@ impl ActiveBundles {
     }
 }
 
-/// Returns whether an agent may get the bundle. If the bundle's selector already has a current
-/// bundle, only the agents of that pool get it. For a new selector, the answer is a guess, because
-/// the cluster does not store the labels of agents. Any agent may then get the bundle, unless the
-/// selector of its assigned bundle has more matchers than the new selector.
+/// Returns whether an agent may receive the bundle.
+///
+/// If the selector already has a current bundle, only that pool's agents qualify. For a new
+/// selector, this is a heuristic because the cluster doesn't store agent labels: any agent
+/// qualifies unless its assigned bundle's selector has more matchers.
 fn may_receive(agent: &Text, bundle: &Bundle, bundles: &RuleBundles) -> bool {
-    let assigned = bundles.get(bundles.report_of(agent).assigned);
+    let assigned = bundles.get(bundles.agent_report(agent).assigned);
     let selector = assigned.map(|rollout| &rollout.bundle.selector);
 
     if bundles.current(&bundle.selector).is_some() {
         selector == Some(&bundle.selector)
     } else {
-        selector.is_none_or(|own| own.iter().count() <= bundle.selector.iter().count())
+        selector.is_none_or(|assigned_selector| {
+            assigned_selector.iter().count() <= bundle.selector.iter().count()
+        })
     }
 }
 
-fn some_of(names: &BTreeSet<String>) -> String {
+fn join_truncated(names: &BTreeSet<String>) -> String {
     let shown = Vec::from_iter(names.iter().map(String::as_str).take(NAMES_MAX)).join(", ");
     match names.len().saturating_sub(NAMES_MAX) {
         0 => shown,

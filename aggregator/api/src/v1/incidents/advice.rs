@@ -1,4 +1,4 @@
-//! What the rules of an incident advise to do.
+//! Triage advice from an incident's rules.
 
 use std::collections::BTreeMap;
 
@@ -8,11 +8,11 @@ use tiercel_state::{Incident, RuleSet, SenderKind};
 use tokio::task::spawn_blocking;
 
 use crate::resources::rule_sets::advice_by_rule;
-use crate::resources::search::STOPPING;
+use crate::resources::search::SHUTTING_DOWN;
 use crate::{Api, ApiError};
 
-/// Returns the advice, that of the most severe rule first. Each rule is read from the rule set that
-/// its agent uses now, so alerts of Falco have no advice.
+/// Returns each rule's advice, most severe first. Advice comes from the sending agent's current
+/// rule set, so it isn't available for Falco alerts.
 pub(super) async fn find(api: &Api, incident: &Incident) -> Result<Vec<rest::Advice>, ApiError> {
     let mut by_severity: Vec<_> = incident.rules.iter().collect();
     by_severity.retain(|rule| rule.sender.kind == SenderKind::Agent);
@@ -32,19 +32,19 @@ pub(super) async fn find(api: &Api, incident: &Incident) -> Result<Vec<rest::Adv
     });
     spawn_blocking(move || read(&rules))
         .await
-        .map_err(|_| STOPPING)
+        .map_err(|_| SHUTTING_DOWN)
 }
 
-/// Reads the advice of each rule from its rule set.
+/// Looks up each rule's advice in its rule set.
 fn read(rules: &[(Text, RuleSet)]) -> Vec<rest::Advice> {
     let mut by_set = BTreeMap::new();
     let advice = rules.iter().filter_map(|(name, set)| {
-        let of_set = by_set
+        let by_rule = by_set
             .entry(&set.sha256)
             .or_insert_with(|| advice_by_rule(set));
         Some(rest::Advice {
             rule: name.to_string(),
-            text: of_set.get(&**name)?.clone(),
+            text: by_rule.get(&**name)?.clone(),
         })
     });
     advice.collect()

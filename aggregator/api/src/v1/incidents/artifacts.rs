@@ -1,5 +1,5 @@
-//! The artifacts of an incident: the programs, files and addresses that its alerts name, and where
-//! else in the history they occur.
+//! Extracts artifacts (programs, files and addresses) from an incident's alerts and finds where
+//! else they appear in the history.
 
 use std::net::IpAddr;
 
@@ -16,7 +16,7 @@ use super::report::Report;
 use crate::resources::search;
 use crate::{Api, ApiError};
 
-/// All fields of an alert that can name an artifact.
+/// All alert fields that can contain an artifact.
 const FIELDS: &[&str] = &[
     "proc.exepath",
     "proc.script",
@@ -36,16 +36,15 @@ const FILE_FIELDS: &[&str] = &[
     "evt.arg.filename",
 ];
 
-/// Limit for the artifacts of each kind.
-const KIND_MAX: usize = 20;
-/// Longer values are left out, because the length of a search condition is limited.
+const ARTIFACTS_PER_KIND_MAX: usize = 20;
+/// Longer values are skipped because search conditions have a length limit.
 const VALUE_BYTES_MAX: usize = 512;
-/// Limit for the other hosts, and for the other workloads, that are named for an artifact.
+/// Maximum number of other hosts or workloads listed by name for an artifact.
 const NAMES_MAX: usize = 3;
 
-/// An artifact that occurs only on the hosts of an incident still counts as new if it first
-/// appeared this long before the incident. The first steps of an attack may have caused no warning.
-const NEW_MS: u64 = 3_600_000;
+/// An artifact seen only on the incident's hosts still counts as new if it first appeared up to
+/// this long before the incident, since the early stages of an attack may not trigger a warning.
+const NEW_MARGIN_MS: u64 = 3_600_000;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
@@ -56,29 +55,27 @@ pub(super) enum Kind {
     Address,
 }
 
-/// A program, file or address that an alert of the incident names.
+/// A program, file or address from one of the incident's alerts.
 #[derive(Clone)]
 struct Artifact {
     kind: Kind,
     value: String,
-    /// Whether an alert says that the file was written or removed.
+    /// Whether any alert shows that the file was written or removed.
     is_written: bool,
 }
 
-/// Returns the artifacts of an incident (the programs, files and addresses in its alerts), and for
-/// each artifact where else it occurs in the alerts that match `filter`. With `only`, artifacts of
-/// other kinds are left out.
+/// Returns an incident's artifacts and their occurrences among the alerts that match `filter`.
 pub(super) async fn find(
     api: &Api,
     mut filter: Filter,
     report: &Report,
-    only: Option<Kind>,
+    only_kind: Option<Kind>,
 ) -> Result<rest::Artifacts, ApiError> {
     let mut artifacts = Vec::new();
     for entry in &report.entries {
         add_artifacts(&entry.alert, &mut artifacts);
     }
-    artifacts.retain(|artifact| only.is_none_or(|kind| kind == artifact.kind));
+    artifacts.retain(|artifact| only_kind.is_none_or(|kind| kind == artifact.kind));
     artifacts.sort_by_key(|artifact| artifact.kind);
     if artifacts.is_empty() {
         return Ok(rest::Artifacts {
@@ -88,9 +85,8 @@ pub(super) async fn find(
     }
 
     if api.backend.is_remote() {
-        // Add a condition that matches any artifact, so that the database does not send the values
-        // of all alerts. If that condition is too long to parse, the search is slower but still
-        // correct.
+        // Push the filter down so that the database doesn't return values for every alert. If the
+        // condition is too long to parse, the search is slower but still correct.
         let conditions: Vec<String> = artifacts.iter().map(Artifact::condition).collect();
         let any_artifact = SearchCondition::parse(&conditions.join(" or "));
         filter.conditions.extend(any_artifact.ok());
@@ -100,16 +96,15 @@ pub(super) async fn find(
         ..Query::default()
     };
 
-    // The history counts the occurrences of each artifact under its index in `artifacts`.
-    // `classify` converts the value of a field to the kind and the value of an artifact.
-    let wanted = artifacts.clone();
+    // Occurrences are keyed by index into `artifacts`.
+    let targets = artifacts.clone();
     let (mut occurrences, complete) = search::run(api, query, move |history, query| {
-        let indexes: FxHashMap<_, _> = wanted
+        let indexes: FxHashMap<_, _> = targets
             .iter()
             .enumerate()
             .map(|(index, artifact)| ((artifact.kind, artifact.value.as_str()), index))
             .collect();
-        let fields = if only == Some(Kind::Program) {
+        let fields = if only_kind == Some(Kind::Program) {
             PROGRAM_FIELDS
         } else {
             FIELDS
@@ -120,19 +115,19 @@ pub(super) async fn find(
     })
     .await?;
 
-    let mut described = Vec::new();
+    let mut results = Vec::new();
     for (index, artifact) in artifacts.into_iter().enumerate() {
         if let Some(found) = occurrences.remove(&index) {
-            described.extend(artifact.describe(found, &report.incident, complete));
+            results.extend(artifact.describe(found, &report.incident, complete));
         }
     }
     Ok(rest::Artifacts {
-        artifacts: described,
+        artifacts: results,
         complete,
     })
 }
 
-/// Adds the artifacts that an alert names to the list, without duplicates and up to [`KIND_MAX`].
+/// Adds an alert's artifacts to the list, skipping duplicates, up to [`ARTIFACTS_PER_KIND_MAX`].
 fn add_artifacts(alert: &Alert, artifacts: &mut Vec<Artifact>) {
     for &field in FIELDS {
         let text = alert
@@ -143,12 +138,13 @@ fn add_artifacts(alert: &Alert, artifacts: &mut Vec<Artifact>) {
         };
         let is_written = matches!(field, "fs.path.written" | "fs.path.removed");
 
-        let has_room = artifacts.iter().filter(|known| known.kind == kind).count() < KIND_MAX;
-        let same = artifacts
+        let has_room =
+            artifacts.iter().filter(|known| known.kind == kind).count() < ARTIFACTS_PER_KIND_MAX;
+        let existing = artifacts
             .iter_mut()
             .find(|known| known.kind == kind && known.value == value);
-        if let Some(same) = same {
-            same.is_written |= is_written;
+        if let Some(existing) = existing {
+            existing.is_written |= is_written;
         } else if has_room {
             artifacts.push(Artifact {
                 kind,
@@ -159,7 +155,7 @@ fn add_artifacts(alert: &Alert, artifacts: &mut Vec<Artifact>) {
     }
 }
 
-/// Returns the kind and the name of the artifact in the value of a field, if it contains one.
+/// Extracts the artifact, if any, from a field value.
 fn classify<'v>(field: &str, value: &'v str) -> Option<(Kind, &'v str)> {
     let is_path = value.starts_with('/');
     match field {
@@ -170,7 +166,7 @@ fn classify<'v>(field: &str, value: &'v str) -> Option<(Kind, &'v str)> {
             .is_ok()
             .then_some((Kind::Address, value)),
         "fd.name" => {
-            // The name of a connection is `client:port->server:port`.
+            // Connections are formatted as `client:port->server:port`.
             let (client, server) = value.rsplit_once('>')?;
             let is_connection = client.ends_with('-') && server.contains(':');
             is_connection.then_some((Kind::Address, server))
@@ -180,7 +176,7 @@ fn classify<'v>(field: &str, value: &'v str) -> Option<(Kind, &'v str)> {
 }
 
 impl Artifact {
-    /// Returns the search condition for the alerts that name this artifact.
+    /// Returns a search condition that matches alerts containing this artifact.
     fn condition(&self) -> String {
         let value = self.value.as_str();
         match self.kind {
@@ -193,27 +189,29 @@ impl Artifact {
         }
     }
 
-    /// Converts the artifact and its occurrences for the response. The artifact can only be called
-    /// new if `is_complete` says that the whole history was searched.
+    /// Converts the artifact to its REST representation. It is only reported as new if the entire
+    /// history was searched.
     fn describe(
         self,
-        mut found: Occurrences,
+        mut occurrences: Occurrences,
         incident: &Incident,
         is_complete: bool,
     ) -> Option<rest::Artifact> {
-        // `times` has the times of the first and the last alert, and is `None` without alerts.
-        let [first_at, _] = found.times?;
+        let [first_at, _] = occurrences.times?;
 
-        // Only the hosts and workloads outside of the incident are reported.
-        for place in &incident.places {
-            found.hostnames.remove(&*place.hostname);
+        // Only report hosts and workloads outside the incident.
+        for location in &incident.locations {
+            occurrences.hostnames.remove(&*location.hostname);
         }
-        found.workloads.remove(&*incident.origin.name);
+        occurrences.workloads.remove(&*incident.origin.name);
 
-        // An artifact is new if it first appeared during the incident. If it occurs on no other
-        // host or workload, it may also have appeared up to `NEW_MS` earlier.
-        let is_only_here = found.hostnames.is_empty() && found.workloads.is_empty();
-        let margin_ms = if is_only_here { NEW_MS } else { 0 };
+        let is_unique_to_incident =
+            occurrences.hostnames.is_empty() && occurrences.workloads.is_empty();
+        let margin_ms = if is_unique_to_incident {
+            NEW_MARGIN_MS
+        } else {
+            0
+        };
 
         Some(rest::Artifact {
             kind: match self.kind {
@@ -224,21 +222,21 @@ impl Artifact {
             condition: self.condition(),
             value: self.value,
             written: self.is_written,
-            alerts: found.alerts,
+            alerts: occurrences.alerts,
             first_seen: rfc3339(first_at),
             new: is_complete && first_at.plus_ms(margin_ms) >= incident.first_at,
-            other_hosts: found.hostnames.len(),
-            other_hostnames: found.hostnames.into_iter().take(NAMES_MAX).collect(),
-            other_workloads: found.workloads.len(),
-            other_workload_names: found.workloads.into_iter().take(NAMES_MAX).collect(),
+            other_hosts: occurrences.hostnames.len(),
+            other_hostnames: occurrences.hostnames.into_iter().take(NAMES_MAX).collect(),
+            other_workloads: occurrences.workloads.len(),
+            other_workload_names: occurrences.workloads.into_iter().take(NAMES_MAX).collect(),
         })
     }
 }
 
 fn any_field_equals(fields: &[&str], value: &str) -> String {
-    let tests: Vec<String> = fields
+    let comparisons: Vec<String> = fields
         .iter()
         .map(|field| format!("{field} = {}", quote(value)))
         .collect();
-    tests.join(" or ")
+    comparisons.join(" or ")
 }

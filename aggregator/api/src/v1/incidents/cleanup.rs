@@ -1,5 +1,5 @@
-//! What must be cleaned up after an incident: the places of persistence that it has written, the
-//! programs that it has left, and the secrets that it has read or copied.
+//! Builds an incident's cleanup list: persistence mechanisms, dropped programs, and secrets that
+//! were read or copied.
 
 use std::collections::HashSet;
 
@@ -7,10 +7,9 @@ use tiercel_proto::journal::is_secret_file;
 use tiercel_proto::v1::journal_entry::Kind;
 use tiercel_rest::{self as rest, CleanupKind};
 
-use super::commands::{Alerted, Recorded};
+use super::commands::{IncidentAlert, JournalRecord};
 
-/// Limit for the files of each kind.
-const KIND_MAX: usize = 50;
+const FILES_PER_KIND_MAX: usize = 50;
 
 const ACCOUNT_FILES: [&str; 5] = [
     "/etc/passwd",
@@ -20,7 +19,7 @@ const ACCOUNT_FILES: [&str; 5] = [
     "/etc/sudoers",
 ];
 
-/// The names of the files that a shell runs when it starts or ends.
+/// Files that a shell runs on startup or exit.
 const SHELL_FILES: [&str; 9] = [
     ".bash_login",
     ".bash_logout",
@@ -33,7 +32,7 @@ const SHELL_FILES: [&str; 9] = [
     "bash.bashrc",
 ];
 
-/// What the paths of the other files of each kind begin with.
+/// Path prefixes for classifying files that aren't recognized by name.
 const PREFIXES: [(CleanupKind, &[&str]); 4] = [
     (
         CleanupKind::Job,
@@ -64,7 +63,7 @@ const PREFIXES: [(CleanupKind, &[&str]); 4] = [
     ),
 ];
 
-/// The programs that read password hashes and host keys to do their work, and show them to nobody.
+/// Programs that legitimately read password hashes or host keys without exposing them.
 const AUTHENTICATORS: [&str; 16] = [
     "chage",
     "chpasswd",
@@ -84,36 +83,37 @@ const AUTHENTICATORS: [&str; 16] = [
     "usermod",
 ];
 
-/// The programs that copy their input to their output. If one of them reads a secret, the files
-/// that it writes count as copies of the secret. Other programs that read a secret mostly write
-/// only their logs.
+/// Programs that copy input to output. If one of them reads a secret, any file it writes is treated
+/// as a copy. Other programs that read secrets usually write only logs.
 const COPIERS: [&str; 10] = [
     "base64", "cat", "cp", "dd", "gzip", "install", "rsync", "tar", "xz", "zip",
 ];
 
-/// Returns the files by kind, and within a kind in the order of their first use.
-pub(super) fn find(entries: &[Recorded], alerts: &[Alerted]) -> Vec<rest::Cleanup> {
-    let execs = entries.iter().filter(|it| it.entry.kind() == Kind::Exec);
+/// Returns the files to clean up, sorted by kind and then by first use.
+pub(super) fn find(entries: &[JournalRecord], alerts: &[IncidentAlert]) -> Vec<rest::Cleanup> {
+    let execs = entries
+        .iter()
+        .filter(|record| record.entry.kind() == Kind::Exec);
     let programs: HashSet<&str> = execs
-        .flat_map(|it| [&*it.entry.exe_path, &*it.entry.script])
+        .flat_map(|record| [&*record.entry.exe_path, &*record.entry.script])
         .collect();
     let written_kind = |path: &str| {
         let is_program = programs.contains(path);
-        kind_of_written(path).or(is_program.then_some(CleanupKind::Program))
+        classify_written_file(path).or(is_program.then_some(CleanupKind::Program))
     };
 
-    // The write can come before the read, because a shell opens the output before the exec.
+    // The write can precede the read because the shell opens redirected output before the exec.
     let copying_processes: HashSet<_> = entries
         .iter()
-        .filter(|it| it.entry.kind() == Kind::ReadSecret)
-        .filter(|it| is_one_of(&COPIERS, &it.entry.command_line))
-        .map(|it| (&it.hostname, it.entry.pid))
+        .filter(|record| record.entry.kind() == Kind::ReadSecret)
+        .filter(|record| is_one_of(&COPIERS, &record.entry.command_line))
+        .map(|record| (&record.hostname, record.entry.pid))
         .collect();
 
-    let mut found = Vec::new();
-    for Recorded { hostname, entry } in entries {
-        // A process chooses its name, so an intruder can pose as an authenticator and keep a secret
-        // off the cleanup list. The incident's list of commands still shows that the file was read.
+    let mut files = Vec::new();
+    for JournalRecord { hostname, entry } in entries {
+        // A process controls its own name, so an attacker can pose as an authenticator to keep a
+        // secret off the cleanup list. The read still appears in the incident's command list.
         let is_authenticator = is_one_of(&AUTHENTICATORS, &entry.command_line);
         let is_copying = copying_processes.contains(&(hostname, entry.pid));
 
@@ -130,7 +130,7 @@ pub(super) fn find(entries: &[Recorded], alerts: &[Alerted]) -> Vec<rest::Cleanu
             | Kind::Dns => None,
         };
         add(
-            &mut found,
+            &mut files,
             kind,
             &entry.target,
             hostname,
@@ -138,22 +138,22 @@ pub(super) fn find(entries: &[Recorded], alerts: &[Alerted]) -> Vec<rest::Cleanu
         );
     }
 
-    // Alerts add what no journal has, as for a host with Falco.
-    for Alerted { alert, .. } in alerts {
+    // Alerts fill in anything missing from the journal, for example on hosts that run Falco.
+    for IncidentAlert { alert, .. } in alerts {
         let command = alert.command().unwrap_or_default();
         let is_setuid = alert
             .text("evt.arg.mode")
             .is_some_and(|mode| mode.contains("S_ISUID"));
-        let changed = alert.first_text(&[
+        let changed_path = alert.first_text(&[
             "fs.path.written",
             "evt.arg.filename",
             "fs.path.name",
             "fd.name",
         ]);
 
-        if let Some(path) = changed.filter(|_| is_setuid) {
+        if let Some(path) = changed_path.filter(|_| is_setuid) {
             add(
-                &mut found,
+                &mut files,
                 Some(CleanupKind::Program),
                 path,
                 &alert.hostname,
@@ -161,7 +161,7 @@ pub(super) fn find(entries: &[Recorded], alerts: &[Alerted]) -> Vec<rest::Cleanu
             );
         } else if let Some(path) = alert.text("fs.path.written") {
             add(
-                &mut found,
+                &mut files,
                 written_kind(path),
                 path,
                 &alert.hostname,
@@ -169,7 +169,7 @@ pub(super) fn find(entries: &[Recorded], alerts: &[Alerted]) -> Vec<rest::Cleanu
             );
         } else if let Some(path) = alert.text("fd.name").filter(|path| is_secret_file(path)) {
             add(
-                &mut found,
+                &mut files,
                 Some(CleanupKind::Secret),
                 path,
                 &alert.hostname,
@@ -178,16 +178,16 @@ pub(super) fn find(entries: &[Recorded], alerts: &[Alerted]) -> Vec<rest::Cleanu
         }
     }
 
-    found.sort_by_key(|it| {
+    files.sort_by_key(|file| {
         CleanupKind::NAMES
             .iter()
-            .position(|name| *name == it.kind.as_str())
+            .position(|name| *name == file.kind.as_str())
     });
-    found
+    files
 }
 
 fn add(
-    found: &mut Vec<rest::Cleanup>,
+    files: &mut Vec<rest::Cleanup>,
     kind: Option<CleanupKind>,
     path: &str,
     host: &str,
@@ -196,11 +196,11 @@ fn add(
     let Some(kind) = kind else {
         return;
     };
-    let of_kind = || found.iter().filter(|it| it.kind == kind);
-    let is_known = of_kind().any(|it| it.path == path && it.hostname == host);
+    let same_kind = || files.iter().filter(|file| file.kind == kind);
+    let is_known = same_kind().any(|file| file.path == path && file.hostname == host);
 
-    if !is_known && of_kind().count() < KIND_MAX {
-        found.push(rest::Cleanup {
+    if !is_known && same_kind().count() < FILES_PER_KIND_MAX {
+        files.push(rest::Cleanup {
             kind,
             path: path.to_owned(),
             hostname: host.to_owned(),
@@ -209,12 +209,12 @@ fn add(
     }
 }
 
-fn kind_of_written(path: &str) -> Option<CleanupKind> {
+fn classify_written_file(path: &str) -> Option<CleanupKind> {
     let (directory, name) = path.rsplit_once('/')?;
     let is_unit = (path.contains("/systemd/system/") || path.contains("/systemd/user/"))
         && !directory.starts_with("/sys/");
 
-    // crontab(1) and systemctl write under a temporary name first.
+    // crontab(1) and systemctl write to a temporary file first.
     let is_temporary = name.starts_with(".#")
         || (directory.starts_with("/var/spool/") && name.starts_with("tmp."));
 
@@ -230,7 +230,8 @@ fn kind_of_written(path: &str) -> Option<CleanupKind> {
         Some(CleanupKind::Startup)
     } else {
         let mut kinds = PREFIXES.into_iter();
-        let found = kinds.find(|(_, prefixes)| prefixes.iter().any(|it| path.starts_with(it)));
+        let found =
+            kinds.find(|(_, prefixes)| prefixes.iter().any(|prefix| path.starts_with(prefix)));
         found.map(|(kind, _)| kind)
     }
 }

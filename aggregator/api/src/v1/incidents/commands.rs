@@ -1,8 +1,8 @@
-//! Joins the entries of journals and the alerts of an incident into commands.
+//! Reconstructs an incident's commands from its journal entries and alerts.
 //!
-//! A command begins with an exec, and gets what its process then does. Two habits of shells need
-//! care. A shell opens the files of redirections before the exec. And it writes files itself, long
-//! after its own start and between the commands that it runs.
+//! A command starts at an exec and includes everything that its process does afterward. Shells need
+//! special handling for two reasons: they open redirection targets before the exec, and they write
+//! files themselves between commands, long after they started.
 
 use std::collections::HashMap;
 
@@ -12,96 +12,99 @@ use tiercel_proto::v1::journal_entry::Kind;
 use tiercel_rest as rest;
 use tiercel_state::{Sender, SenderKind};
 
-use crate::resources::activity::time_text;
+use crate::resources::activity::format_time;
 
-/// Limit for the commands without an alert. The first and the last ones are kept.
-const QUIET_MAX: usize = 1_000;
+/// Maximum number of commands without an alert. The earliest and latest are kept.
+const QUIET_COMMANDS_MAX: usize = 1_000;
 
-/// Limit for each list of a command.
+/// Maximum length of each per-command list, such as connections or written files.
 const LIST_MAX: usize = 20;
 
-/// Limit for the rows of a command that runs repeatedly with other commands in between. Further
-/// runs are counted in the last of these rows, so that a loop stays short. Runs that directly
-/// follow each other share one row anyway.
-const PLACES_MAX: usize = 3;
+/// Maximum number of rows for a command that recurs between other commands. Additional runs are
+/// folded into the last row to keep loops short. Consecutive runs share a row regardless of this
+/// limit.
+const ROWS_PER_COMMAND_MAX: usize = 3;
 
-/// An entry of the journal of a host.
+/// A journal entry and the host that recorded it.
 #[derive(Debug, Clone)]
-pub(super) struct Recorded {
+pub(super) struct JournalRecord {
     pub(super) hostname: Text,
     pub(super) entry: JournalEntry,
 }
 
-/// An alert of the incident.
+/// An alert and its position in the incident's timeline.
 #[derive(Debug, Clone)]
-pub(super) struct Alerted {
+pub(super) struct IncidentAlert {
     /// The alert with its processes.
     pub(super) alert: Alert,
     pub(super) sender: Sender,
-    /// The index of its finding in the timeline.
+    /// The timeline index of the alert's finding.
     pub(super) finding: usize,
-    /// Whether it is the first alert of that finding.
+    /// Whether this is the finding's first alert.
     pub(super) is_first: bool,
 }
 
-impl Alerted {
-    /// Returns whether an agent has reported the alert about a process, which its journal then knows.
-    pub(super) fn is_of_journaled_process(&self) -> bool {
+impl IncidentAlert {
+    /// Returns whether the alert is about a process that appears in an agent's journal.
+    pub(super) fn has_journaled_process(&self) -> bool {
         self.sender.kind == SenderKind::Agent && !self.alert.processes.is_empty()
     }
 }
 
-/// A command while it is being built.
+/// A command under construction.
 #[derive(Debug)]
 struct Row {
     command: rest::Command,
     time_micros: u64,
     started_millis: u64,
-    /// Whether the process has started another one since the row began.
+    /// Whether the process has spawned a child since this row was created.
     has_children: bool,
-    /// Whether the row has moved to a later exec of its process.
+    /// Whether the row was merged into a later exec by the same process.
     is_replaced: bool,
 }
 
 #[derive(Debug, Default)]
 struct Rows<'a> {
     rows: Vec<Row>,
-    /// The latest row of each host and PID.
+    /// The index of the latest row for each host and PID.
     latest: HashMap<(&'a str, u32), usize>,
 }
 
-/// Returns the commands in the order of their start, and the number of those that were left out.
-/// `entries` must be sorted by time.
-pub(super) fn build(entries: &[Recorded], alerts: &[Alerted]) -> (Vec<rest::Command>, usize) {
+/// Returns the commands in start order, and how many were omitted. `entries` must be sorted by
+/// time.
+pub(super) fn build(
+    entries: &[JournalRecord],
+    alerts: &[IncidentAlert],
+) -> (Vec<rest::Command>, usize) {
     let mut alerts = Vec::from_iter(alerts);
-    alerts.sort_by_key(|it| it.alert.time);
+    alerts.sort_by_key(|item| item.alert.time);
     let mut alerts = alerts.into_iter().peekable();
 
-    // An alert comes after the entry of its own event, which has the same time.
+    // An alert has the same timestamp as its event's journal entry and must be added after it.
     let mut rows = Rows::default();
-    for recorded in entries {
-        let time = recorded.entry.time_unix_micros;
-        while let Some(alerted) = alerts.next_if(|it| it.alert.time.0 / 1_000 < time) {
-            rows.add_alert(alerted);
+    for record in entries {
+        let time = record.entry.time_unix_micros;
+        while let Some(item) = alerts.next_if(|item| item.alert.time.0 / 1_000 < time) {
+            rows.add_alert(item);
         }
-        rows.add_entry(recorded);
+        rows.add_entry(record);
     }
-    alerts.for_each(|alerted| rows.add_alert(alerted));
+    alerts.for_each(|item| rows.add_alert(item));
 
     let mut rows = rows.rows;
     rows.retain(|row| !row.is_replaced);
     rows.sort_by_key(|row| row.time_micros);
-    shorten(fold(rows.into_iter().map(|row| row.command)))
+    truncate_middle(fold(rows.into_iter().map(|row| row.command)))
 }
 
 impl<'a> Rows<'a> {
-    /// Returns the latest row of a process. The start times of one process can differ by a moment.
+    /// Returns a process's latest row, allowing for small differences in its reported start time.
     fn find(&self, host: &'a str, pid: u32, started_millis: u64) -> Option<usize> {
         let index = *self.latest.get(&(host, pid))?;
         (self.rows[index].started_millis.abs_diff(started_millis) < 1_000).then_some(index)
     }
 
-    /// Adds a row. `process` is its PID and the start time, if it has a process.
+    /// Adds a row. `process` is the PID and start time, if known.
     fn push(
         &mut self,
         host: &'a str,
@@ -113,8 +116,8 @@ impl<'a> Rows<'a> {
             .extend(pid.map(|pid| ((host, pid), self.rows.len())));
 
         let command = rest::Command {
-            time: time_text(time_micros),
-            last_time: time_text(time_micros),
+            time: format_time(time_micros),
+            last_time: format_time(time_micros),
             runs: 1,
             hostname: host.to_owned(),
             ..rest::Command::default()
@@ -129,14 +132,14 @@ impl<'a> Rows<'a> {
         &mut row.command
     }
 
-    fn add_entry(&mut self, Recorded { hostname, entry }: &'a Recorded) {
-        let known = self.find(hostname, entry.pid, entry.started_unix_millis);
+    fn add_entry(&mut self, JournalRecord { hostname, entry }: &'a JournalRecord) {
+        let latest_row = self.find(hostname, entry.pid, entry.started_unix_millis);
         let list: fn(&mut rest::Command) -> &mut Vec<String> = match entry.kind() {
             Kind::Gap | Kind::Eviction => return,
-            Kind::Exec => return self.add_exec(hostname, entry, known),
+            Kind::Exec => return self.add_exec(hostname, entry, latest_row),
             Kind::Exit => {
                 if let Some(index) =
-                    known.filter(|index| !self.rows[*index].command.started_earlier)
+                    latest_row.filter(|index| !self.rows[*index].command.started_earlier)
                 {
                     self.rows[index].command.failure = failure(entry.exit_status);
                 }
@@ -149,7 +152,7 @@ impl<'a> Rows<'a> {
             Kind::ReadSecret => |command| &mut command.secrets,
         };
 
-        let command = match known.filter(|index| !self.rows[*index].has_children) {
+        let command = match latest_row.filter(|index| !self.rows[*index].has_children) {
             Some(index) => &mut self.rows[index].command,
             None => {
                 let process = (entry.pid, entry.started_unix_millis);
@@ -163,24 +166,23 @@ impl<'a> Rows<'a> {
         command.omitted += add_all(list(command), [entry.target.clone()]);
     }
 
-    /// Adds a row for the command that an exec starts. `known` is the index of the latest row of
-    /// the same process, if it has one.
-    fn add_exec(&mut self, host: &'a str, entry: &JournalEntry, known: Option<usize>) {
+    /// Adds a row for the command started by an exec.
+    fn add_exec(&mut self, host: &'a str, entry: &JournalEntry, latest_row: Option<usize>) {
         if let Some(parent) = self.latest.get(&(host, entry.parent_pid)) {
             self.rows[*parent].has_children = true;
         }
 
-        // The earlier row is a shell that has only prepared this command: it has opened the files of
-        // redirections, or it is the `sh -c` with which SSH and cron run a command.
-        let prepared = known.map(|index| &mut self.rows[index]).filter(|row| {
+        // Absorb the previous row if it is a shell that merely set up this command, either by
+        // opening redirection targets or as the `sh -c` wrapper used by SSH and cron.
+        let setup_row = latest_row.map(|index| &mut self.rows[index]).filter(|row| {
             let shell = &row.command;
-            let wraps = shell
+            let is_wrapper = shell
                 .command
                 .split_once(" -c ")
-                .is_some_and(|(_, it)| is_same(it, entry));
-            !row.has_children && (shell.started_earlier || wraps)
+                .is_some_and(|(_, argument)| is_same_command(argument, entry));
+            !row.has_children && (shell.started_earlier || is_wrapper)
         });
-        let prepared = prepared.map(|row| {
+        let setup = setup_row.map(|row| {
             row.is_replaced = true;
             std::mem::take(&mut row.command)
         });
@@ -193,23 +195,24 @@ impl<'a> Rows<'a> {
             "" => entry.exe_path.clone(),
             script => script.to_owned(),
         };
-        if let Some(prepared) = prepared {
-            merge(command, prepared);
+        if let Some(setup) = setup {
+            merge(command, setup);
         }
     }
 
-    fn add_alert(&mut self, alerted: &'a Alerted) {
-        let alert = &alerted.alert;
+    fn add_alert(&mut self, item: &'a IncidentAlert) {
+        let alert = &item.alert;
         let process = alert.processes.first().map(pid_and_start);
-        let known = process.and_then(|(pid, started)| self.find(&alert.hostname, pid, started));
-        if let Some(index) = known.filter(|index| !self.rows[*index].has_children) {
-            add_findings(&mut self.rows[index].command.findings, [alerted.finding]);
+        let latest_row =
+            process.and_then(|(pid, started)| self.find(&alert.hostname, pid, started));
+        if let Some(index) = latest_row.filter(|index| !self.rows[*index].has_children) {
+            add_findings(&mut self.rows[index].command.findings, [item.finding]);
             return;
         }
 
-        // If no row knows the process, as on a host without a journal, only the first alert of a
-        // finding gets a row. The finding has the count of its other alerts.
-        if !alerted.is_first && known.is_none() {
+        // If the process has no row, for example on a host without a journal, only a finding's
+        // first alert creates one. The finding's alert count covers the rest.
+        if !item.is_first && latest_row.is_none() {
             return;
         }
         let command = self.push(&alert.hostname, process, alert.time.0 / 1_000);
@@ -217,8 +220,8 @@ impl<'a> Rows<'a> {
         command.command = alert
             .command()
             .map_or_else(|| alert.activity(), str::to_owned);
-        command.started_earlier = known.is_some();
-        command.findings.push(alerted.finding);
+        command.started_earlier = latest_row.is_some();
+        command.findings.push(item.finding);
     }
 }
 
@@ -226,16 +229,16 @@ fn pid_and_start(process: &ProcessSummary) -> (u32, u64) {
     (process.pid, process.started_at.0 / 1_000_000)
 }
 
-/// Returns whether the text for a shell is just the command of an exec. The command line of an exec
-/// has the name of its program without the directory, and no quotes.
-fn is_same(text: &str, exec: &JournalEntry) -> bool {
+/// Returns whether a `sh -c` argument consists solely of the executed command. An exec's command
+/// line has no quotes and omits the program's directory.
+fn is_same_command(text: &str, exec: &JournalEntry) -> bool {
     let unquoted = text.replace(['\'', '"'], "");
     let before = unquoted.trim().strip_suffix(&exec.command_line);
     before
         .is_some_and(|before| before.is_empty() || (before.ends_with('/') && !before.contains(' ')))
 }
 
-/// Describes the status of wait(2), unless the program has succeeded.
+/// Describes a wait(2) status, or returns `None` on success.
 fn failure(status: i32) -> Option<String> {
     match (status & 0x7f, status >> 8 & 0xff) {
         (0, 0) => None,
@@ -244,7 +247,7 @@ fn failure(status: i32) -> Option<String> {
     }
 }
 
-/// Adds the items that a list lacks, and returns the number of those that had no room.
+/// Appends items that aren't already in the list and returns how many didn't fit.
 fn add_all(list: &mut Vec<String>, items: impl IntoIterator<Item = String>) -> u64 {
     let mut omitted = 0;
     for item in items {
@@ -260,7 +263,7 @@ fn add_all(list: &mut Vec<String>, items: impl IntoIterator<Item = String>) -> u
     omitted
 }
 
-/// Adds the findings, connections, domains and files of another command to a command.
+/// Merges the findings, connections, domains and files from `other` into `command`.
 fn merge(command: &mut rest::Command, other: rest::Command) {
     add_findings(&mut command.findings, other.findings);
     command.omitted += other.omitted
@@ -271,8 +274,8 @@ fn merge(command: &mut rest::Command, other: rest::Command) {
         + add_all(&mut command.secrets, other.secrets);
 }
 
-/// Adds the findings that a command lacks. Unlike the other lists of a command, this list has no
-/// limit, so that no finding is lost.
+/// Appends new findings. Unlike a command's other lists, this one is unbounded so that no finding
+/// is lost.
 fn add_findings(findings: &mut Vec<usize>, more: impl IntoIterator<Item = usize>) {
     for finding in more {
         if !findings.contains(&finding) {
@@ -281,10 +284,10 @@ fn add_findings(findings: &mut Vec<usize>, more: impl IntoIterator<Item = usize>
     }
 }
 
-/// Folds the repetitions of each command.
+/// Collapses repeated runs of the same command.
 fn fold(commands: impl Iterator<Item = rest::Command>) -> Vec<rest::Command> {
     let mut folded: Vec<rest::Command> = Vec::new();
-    let mut places: HashMap<[String; 4], Vec<usize>> = HashMap::new();
+    let mut rows_by_command: HashMap<[String; 4], Vec<usize>> = HashMap::new();
 
     for command in commands {
         let identity = [
@@ -293,21 +296,23 @@ fn fold(commands: impl Iterator<Item = rest::Command>) -> Vec<rest::Command> {
             &command.command,
             &command.program,
         ];
-        let places = places.entry(identity.map(String::clone)).or_default();
+        let rows = rows_by_command
+            .entry(identity.map(String::clone))
+            .or_default();
 
-        // `last` is the earlier row into which this run is folded, if there is one. A run with a
-        // finding that this row lacks is not folded, so that the finding keeps its own time. What a
-        // shell does between its commands (`started_earlier`) does not count as a loop.
-        let last = places.last().copied().filter(|last| {
+        // Find an earlier row to fold this run into. A run with a new finding gets its own row so
+        // that the finding keeps its timestamp. A shell's own activity between commands doesn't
+        // count as a loop.
+        let last = rows.last().copied().filter(|last| {
             let is_known = command
                 .findings
                 .iter()
-                .all(|it| folded[*last].findings.contains(it));
-            let is_loop = places.len() >= PLACES_MAX && !command.started_earlier;
+                .all(|finding| folded[*last].findings.contains(finding));
+            let is_loop = rows.len() >= ROWS_PER_COMMAND_MAX && !command.started_earlier;
             is_known && (*last + 1 == folded.len() || is_loop)
         });
         let Some(last) = last else {
-            places.push(folded.len());
+            rows.push(folded.len());
             folded.push(command);
             continue;
         };
@@ -321,11 +326,15 @@ fn fold(commands: impl Iterator<Item = rest::Command>) -> Vec<rest::Command> {
     folded
 }
 
-/// Removes commands without an alert from the middle, and returns their number too.
-fn shorten(mut commands: Vec<rest::Command>) -> (Vec<rest::Command>, usize) {
-    let quiet = commands.iter().filter(|it| it.findings.is_empty()).count();
-    let omitted = quiet.saturating_sub(QUIET_MAX);
-    let middle = QUIET_MAX / 2..QUIET_MAX / 2 + omitted;
+/// Drops excess commands without alerts from the middle of the list. Also returns how many were
+/// dropped.
+fn truncate_middle(mut commands: Vec<rest::Command>) -> (Vec<rest::Command>, usize) {
+    let quiet = commands
+        .iter()
+        .filter(|command| command.findings.is_empty())
+        .count();
+    let omitted = quiet.saturating_sub(QUIET_COMMANDS_MAX);
+    let middle = QUIET_COMMANDS_MAX / 2..QUIET_COMMANDS_MAX / 2 + omitted;
 
     let mut position = 0;
     commands.retain(|command| {
@@ -345,11 +354,11 @@ mod tests {
 
     use super::*;
 
-    /// Each line of the script is `PID VERB COMMAND[: TARGET]`, a millisecond after the previous one.
-    /// Process 1 is the parent of all others. The target of `alert` is the number of its finding.
+    /// Script lines have the form `PID VERB COMMAND[: TARGET]` and are 1ms apart. PID 1 is the
+    /// parent of all other processes. For `alert`, the target is the finding index.
     fn check(script: &str, expected: &Expect) {
         let mut entries = Vec::new();
-        let mut alerts: Vec<Alerted> = Vec::new();
+        let mut alerts: Vec<IncidentAlert> = Vec::new();
         for (millis, line) in (0..).zip(script.lines()) {
             let [pid, verb, rest] = Vec::from_iter(line.trim().splitn(3, ' '))
                 .try_into()
@@ -359,8 +368,8 @@ mod tests {
 
             if verb == "alert" {
                 let finding = target.parse().unwrap();
-                let is_first = alerts.iter().all(|it| it.finding != finding);
-                alerts.push(alerted(millis, pid, command, finding, is_first));
+                let is_first = alerts.iter().all(|alert| alert.finding != finding);
+                alerts.push(incident_alert(millis, pid, command, finding, is_first));
                 continue;
             }
             let entry = JournalEntry {
@@ -374,22 +383,38 @@ mod tests {
                 ..JournalEntry::default()
             };
             let hostname = "web-1".into();
-            entries.push(Recorded { hostname, entry });
+            entries.push(JournalRecord { hostname, entry });
         }
 
-        let describe = |it: &rest::Command| {
-            let earlier = if it.started_earlier { "earlier " } else { "" };
-            let details = it.details().join("; ").replace("1970-01-01T00:00:", "");
-            format!("{earlier}{} {:?} {details}", it.command, it.findings)
-                .trim_end()
-                .to_owned()
+        let describe = |command: &rest::Command| {
+            let earlier = if command.started_earlier {
+                "earlier "
+            } else {
+                ""
+            };
+            let details = command
+                .details()
+                .join("; ")
+                .replace("1970-01-01T00:00:", "");
+            format!(
+                "{earlier}{} {:?} {details}",
+                command.command, command.findings
+            )
+            .trim_end()
+            .to_owned()
                 + "\n"
         };
         let (commands, _) = build(&entries, &alerts);
         expected.assert_eq(&String::from_iter(commands.iter().map(describe)));
     }
 
-    fn alerted(millis: u64, pid: u32, command: &str, finding: usize, is_first: bool) -> Alerted {
+    fn incident_alert(
+        millis: u64,
+        pid: u32,
+        command: &str,
+        finding: usize,
+        is_first: bool,
+    ) -> IncidentAlert {
         let fields = [("proc.cmdline".to_owned(), command.to_owned())].into();
         let process = ProcessSummary {
             pid,
@@ -399,7 +424,7 @@ mod tests {
             user: "".into(),
             tree: None,
         };
-        Alerted {
+        IncidentAlert {
             alert: Alert {
                 time: Timestamp(millis * 1_000_000),
                 processes: vec![process],
@@ -412,7 +437,7 @@ mod tests {
     }
 
     #[test]
-    fn redirections_belong_to_their_command_or_to_their_time() {
+    fn attributes_redirections_to_command_or_shell() {
         check(
             "1 exec bash
              2 write bash: /tmp/loot
@@ -439,7 +464,7 @@ mod tests {
     }
 
     #[test]
-    fn loop_is_folded_but_hides_no_new_finding() {
+    fn folding_loop_preserves_new_findings() {
         let rounds = (1..=5).map(|round| format!("1{round} exec date\n2{round} exec sleep 1\n"));
         let script =
             String::from_iter(rounds) + "31 exec date\n31 alert date: 0\n32 exec id\n33 exec id";
@@ -450,10 +475,10 @@ mod tests {
                 sleep 1 []
                 date []
                 sleep 1 []
-                date [] ran 3 times until 00.008Z
-                sleep 1 [] ran 3 times until 00.009Z
+                date [] ran 3 times, last at 00.008Z
+                sleep 1 [] ran 3 times, last at 00.009Z
                 date [0]
-                id [] ran 2 times until 00.013Z
+                id [] ran 2 times, last at 00.013Z
             "#]],
         );
     }

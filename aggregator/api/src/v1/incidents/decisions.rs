@@ -1,4 +1,4 @@
-//! Decisions about incidents, and the silences that are offered with them.
+//! Incident triage and silence proposals.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -17,37 +17,42 @@ use crate::server::extract::Json;
 use crate::server::query;
 use crate::{Api, ApiError};
 
-/// How long a request waits for the history to get the latest alerts of its incidents. The history
-/// is written four times a second.
+/// How long to wait for an incident's latest alerts to reach the history, which is written four
+/// times per second.
 const HISTORY_WAIT_MAX: Duration = Duration::from_secs(2);
 const HISTORY_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-/// Acknowledges, resolves, reopens, assigns or comments on incidents. If the decision fails for one
-/// incident, none is changed.
-pub(crate) async fn decide(
+/// Acknowledges, resolves, reopens, assigns or comments on incidents. The change is atomic across
+/// all of them.
+pub(crate) async fn triage(
     State(api): State<Arc<Api>>,
     principal: Principal,
-    Json(posted): Json<rest::NewDecision>,
+    Json(body): Json<rest::NewDecision>,
 ) -> Result<Json<rest::DecisionResult>, ApiError> {
-    let decision = parse_decision(&posted)?;
-    let note = bounded_text("note", posted.note)?.into();
+    let decision = parse_decision(&body)?;
+    let note = bounded_text("note", body.note)?.into();
 
     api.operations.catch_up().await?;
-    let ids = posted.incidents.iter().map(|seen| seen.id.as_str());
+    let ids = body.incidents.iter().map(|seen| seen.id.as_str());
     let current = incidents::by_ids(&api, ids)?;
     check_visible(&api, &principal, &current).await?;
 
     let mut seen = Vec::new();
-    for (incident, posted) in current.iter().zip(&posted.incidents) {
+    for (incident, requested) in current.iter().zip(&body.incidents) {
         if matches!(decision, Decision::Resolve(_)) {
-            check_revision(incident, posted.revision)?;
+            check_revision(incident, requested.revision)?;
         }
 
-        // The scope was checked for the current revision. Later findings may be outside of it.
+        // The scope check only covered the current revision. Later findings may be out of scope.
         let revision = if principal.access.scope.is_empty() {
-            posted.revision
+            requested.revision
         } else {
-            Some(posted.revision.unwrap_or(u64::MAX).min(incident.revision))
+            Some(
+                requested
+                    .revision
+                    .unwrap_or(u64::MAX)
+                    .min(incident.revision),
+            )
         };
         seen.push(SeenIncident {
             id: incident.id,
@@ -62,119 +67,124 @@ pub(crate) async fn decide(
     };
     apply_user_action(&api, &principal, action).await?;
     tracing::info!(
-        action = posted.action.as_str(),
+        action = body.action.as_str(),
         incidents = current.len(),
         author = %principal.author,
-        "decided about incidents"
+        "incidents triaged"
     );
 
-    let decided = current
+    let updated = current
         .iter()
         .filter_map(|incident| incidents::get(&api, incident.id))
         .collect();
-    let decided = incidents::restrict(&api, &principal, decided).await?;
-    let described = decided
+    let visible = incidents::restrict(&api, &principal, updated).await?;
+    let results = visible
         .incidents
         .iter()
         .map(|incident| incidents::describe(incident));
     Ok(Json(rest::DecisionResult {
-        incidents: described.collect(),
+        incidents: results.collect(),
     }))
 }
 
-/// Proposes one silence for expected incidents, scoped by their origin. Nothing is changed.
+/// Proposes a single silence, limited to one origin, for incidents that the user is marking as
+/// expected. Doesn't create the silence.
 pub(crate) async fn propose_silence(
     State(api): State<Arc<Api>>,
     principal: Principal,
-    Json(posted): Json<rest::NewSilenceProposal>,
+    Json(body): Json<rest::NewSilenceProposal>,
 ) -> Result<Json<rest::SilenceProposal>, ApiError> {
     api.operations.catch_up().await?;
-    let incidents = incidents::by_ids(&api, posted.incidents.iter().map(String::as_str))?;
+    let incidents = incidents::by_ids(&api, body.incidents.iter().map(String::as_str))?;
     wait_for_history(&api, &incidents).await;
     check_visible(&api, &principal, &incidents).await?;
 
     let mut filter = principal.filter()?;
-    let noticed = origin_silences::noticed(Priority::Notice);
-    filter.conditions.extend(query::conditions([&noticed])?);
-    let proposal = origin_silences::propose(&api, &incidents, filter, posted).await?;
+    let priority_matcher = origin_silences::visible_priority_matcher(Priority::Notice);
+    filter
+        .conditions
+        .extend(query::conditions([&priority_matcher])?);
+    let proposal = origin_silences::propose(&api, &incidents, filter, body).await?;
     Ok(Json(proposal))
 }
 
-fn parse_decision(posted: &rest::NewDecision) -> Result<Decision, ApiError> {
-    match &posted.action {
+fn parse_decision(body: &rest::NewDecision) -> Result<Decision, ApiError> {
+    match &body.action {
         rest::DecisionAction::Acknowledge => Ok(Decision::Acknowledge),
         rest::DecisionAction::Reopen => Ok(Decision::Reopen),
         rest::DecisionAction::Resolve => {
-            let name = posted.classification.clone().unwrap_or_default();
+            let name = body.classification.clone().unwrap_or_default();
             Ok(Decision::Resolve(incidents::parse_classification(
                 name.as_str(),
             )?))
         }
         rest::DecisionAction::Assign => {
-            let name = posted.assignee.as_deref().unwrap_or_default().trim();
+            let name = body.assignee.as_deref().unwrap_or_default().trim();
             let name = bounded_text("assignee", name.to_owned())?;
             Ok(Decision::Assign((!name.is_empty()).then(|| name.into())))
         }
-        rest::DecisionAction::Comment if posted.note.trim().is_empty() => Err(ApiError::parameter(
+        rest::DecisionAction::Comment if body.note.trim().is_empty() => Err(ApiError::parameter(
             "note",
-            "empty",
-            "the text of the comment",
+            "must not be empty",
+            "provide the comment text",
         )),
         rest::DecisionAction::Comment => Ok(Decision::Comment),
         rest::DecisionAction::Unknown(action) => Err(ApiError::parameter(
             "action",
-            format!("`{action}` is unknown"),
-            "acknowledge, resolve, reopen, assign or comment",
+            format!("unknown value `{action}`"),
+            "expected acknowledge, resolve, reopen, assign or comment",
         )),
     }
 }
 
-/// Fails if the incident has findings that are not part of the revision that the user has seen. The
-/// state checks this too, but its error does not name the incident.
+/// Fails if the incident has gained findings since the revision that the user saw. The state
+/// machine also checks this, but its error doesn't identify the incident.
 fn check_revision(incident: &Incident, seen: Option<u64>) -> Result<(), ApiError> {
     if seen.is_none_or(|seen| seen >= incident.revision) {
         return Ok(());
     }
     Err(ApiError::UnseenFindings {
         message: format!(
-            "incident {} ({}) has new findings since you read it",
+            "incident {} ({}) has new findings since you last viewed it",
             incident.id, incident.origin
         ),
     })
 }
 
-/// Fails unless the user may see every alert of these incidents. The incident of a workload, for
-/// example, can have alerts on hosts outside of the user's scope.
+/// Fails unless the user can see every alert in these incidents. For example, a workload's incident
+/// can include alerts from hosts outside the user's scope.
 async fn check_visible(
     api: &Api,
     principal: &Principal,
-    wholes: &[Arc<Incident>],
+    targets: &[Arc<Incident>],
 ) -> Result<(), ApiError> {
     if principal.access.scope.is_empty() {
         return Ok(());
     }
 
-    wait_for_history(api, wholes).await;
-    let visible = incidents::restrict(api, principal, wholes.to_vec()).await?;
+    wait_for_history(api, targets).await;
+    let visible = incidents::restrict(api, principal, targets.to_vec()).await?;
 
-    for whole in wholes {
-        let part = visible.incidents.iter().find(|part| part.id == whole.id);
-        let part = part.ok_or_else(|| incidents::not_found(whole.id))?;
-        if part.alerts < whole.alerts {
+    for incident in targets {
+        let part = visible.incidents.iter().find(|part| part.id == incident.id);
+        let scoped = part.ok_or_else(|| incidents::not_found(incident.id))?;
+        if scoped.alerts < incident.alerts {
             return Err(ApiError::Rejected {
                 message: format!(
-                    "incident {} also has alerts that are outside of your scope, or not in the history",
-                    whole.id
+                    "incident {} includes alerts that are outside your scope or missing from the \
+                     history",
+                    incident.id
                 ),
-                hint: "nothing has changed; a user without a scope can decide about it".to_owned(),
+                hint: "nothing was changed; ask a user with unrestricted scope to triage it"
+                    .to_owned(),
             });
         }
     }
     Ok(())
 }
 
-/// Waits until the history of this node has reached the latest alert of the incidents, but not
-/// longer than [`HISTORY_WAIT_MAX`].
+/// Waits up to [`HISTORY_WAIT_MAX`] for this member's history to catch up with the incidents'
+/// latest alert.
 async fn wait_for_history(api: &Api, incidents: &[Arc<Incident>]) {
     let last_at = incidents.iter().map(|incident| incident.last_at).max();
     let started = Instant::now();

@@ -1,11 +1,11 @@
-//! The entry point of an incident: through what, and as which user, its first alert came about.
+//! Describes an incident's entry point: the program and user behind its first alert.
 
 use tiercel_alert::{Alert, Origin, OriginKind};
 
-/// Programs that only pass a command on, and so say nothing about where it came from.
+/// Shells only relay a command, so they don't indicate where it came from.
 const SHELLS: [&str; 7] = ["sh", "bash", "dash", "ash", "zsh", "ksh", "busybox"];
 
-/// The fields in which rules name the ancestors of a process, the parent first.
+/// Output fields that name a process's ancestors, nearest first.
 const ANCESTOR_FIELDS: [&str; 4] = [
     "proc.pname",
     "proc.aname[2]",
@@ -13,13 +13,13 @@ const ANCESTOR_FIELDS: [&str; 4] = [
     "proc.aname[4]",
 ];
 
-/// Describes the entry point, such as `apache2, CGI program lookup, as www-data`. `alert` is the
-/// one with which the incident began.
+/// Describes the entry point based on the incident's first alert, for example
+/// `apache2, CGI program lookup, as www-data`.
 pub(super) fn describe(origin: &Origin, alert: &Alert) -> String {
     if &*alert.source == "k8s_audit" {
         let user = alert.text("ka.user.name");
         return user.map_or_else(String::new, |user| {
-            format!("request of {user} to Kubernetes")
+            format!("Kubernetes API request by {user}")
         });
     }
 
@@ -28,7 +28,7 @@ pub(super) fn describe(origin: &Origin, alert: &Alert) -> String {
         OriginKind::Service => parts.push(origin.name.trim_end_matches(".service").to_owned()),
         OriginKind::Login | OriginKind::Job => parts.push(origin.describe()),
         OriginKind::Workload | OriginKind::Container | OriginKind::Host => {
-            parts.extend(starter(alert).map(str::to_owned));
+            parts.extend(launcher(alert).map(str::to_owned));
         }
         OriginKind::KubernetesUser | OriginKind::Component | OriginKind::Overflow => {
             return String::new();
@@ -36,7 +36,7 @@ pub(super) fn describe(origin: &Origin, alert: &Alert) -> String {
     }
     parts.extend(alert.text("origin.entry").map(str::to_owned));
 
-    // The description of a login or a job already names its user.
+    // Login and job descriptions already include the user.
     let process_user = alert.processes.first().map(|process| &*process.user);
     let user = alert.text("user.name").or(process_user);
     if let Some(user) = user.filter(|user| !user.is_empty() && **user != *origin.user) {
@@ -52,22 +52,21 @@ pub(super) fn describe(origin: &Origin, alert: &Alert) -> String {
     parts.join(", ")
 }
 
-/// Returns the name of the nearest ancestor of the alert's process that is no shell, or else the
-/// oldest process that is known. Alerts of Falco have no list of processes, so their fields are read
-/// instead.
-fn starter(alert: &Alert) -> Option<&str> {
-    let in_processes = alert.processes.iter().skip(1).filter_map(|ancestor| {
+/// Returns the name of the process's nearest non-shell ancestor, falling back to the oldest known
+/// process. Falco alerts have no process list, so their output fields are used instead.
+fn launcher(alert: &Alert) -> Option<&str> {
+    let from_processes = alert.processes.iter().skip(1).filter_map(|ancestor| {
         let mut words = ancestor.command_line.split(' ');
         words.next()
     });
-    let in_fields = ANCESTOR_FIELDS.iter().filter_map(|field| alert.text(field));
+    let from_fields = ANCESTOR_FIELDS.iter().filter_map(|field| alert.text(field));
 
-    let ancestors: Vec<&str> = in_processes
-        .chain(in_fields)
+    let ancestors: Vec<&str> = from_processes
+        .chain(from_fields)
         .filter(|name| !name.is_empty())
         .collect();
-    let no_shell = ancestors.iter().find(|name| !SHELLS.contains(name));
-    no_shell
+    let non_shell = ancestors.iter().find(|name| !SHELLS.contains(name));
+    non_shell
         .or(ancestors.last())
         .copied()
         .or_else(|| alert.text("proc.name"))

@@ -1,4 +1,4 @@
-//! The indicators of an incident: the hashes, URLs, domains and addresses to look for elsewhere.
+//! Extracts an incident's indicators: hashes, URLs, domains and addresses to hunt for elsewhere.
 
 use std::collections::HashSet;
 use std::net::{IpAddr, SocketAddr};
@@ -9,56 +9,58 @@ use tiercel_proto::v1::JournalEntry;
 use tiercel_proto::v1::journal_entry::Kind;
 use tiercel_rest::{self as rest, IndicatorKind};
 
-use super::commands::{Alerted, Recorded};
+use super::commands::{IncidentAlert, JournalRecord};
 
-/// Limit for the indicators of each kind. The routine ones have the same limit again.
-const KIND_MAX: usize = 50;
+/// Applies separately to routine and non-routine indicators.
+const INDICATORS_PER_KIND_MAX: usize = 50;
 
-/// A longer value cannot be searched for.
+/// Longer values aren't searchable.
 const VALUE_BYTES_MAX: usize = 512;
 
 #[derive(Debug, Default)]
-struct Found<'a> {
+struct Collector<'a> {
     indicators: Vec<rest::Indicator>,
-    /// The files that the incident has written. The hash of such a file is never marked as routine,
-    /// even if the file has the path of a system program.
+    /// Files written during the incident. Their hashes are never routine, even at a system binary's
+    /// path.
     written: HashSet<&'a str>,
 }
 
-/// Returns the indicators by kind, and within a kind in the order of their first use. Those of the
-/// alerts come first, so that a limit cannot displace them.
+/// Returns the indicators sorted by kind and then by first use. Alerts are processed first so that
+/// journal entries can't crowd out their indicators.
 pub(super) fn find(
     origin: &Origin,
-    entries: &[Recorded],
-    alerts: &[Alerted],
+    entries: &[JournalRecord],
+    alerts: &[IncidentAlert],
 ) -> Vec<rest::Indicator> {
-    let entries = || entries.iter().map(|it| &it.entry);
+    let entries = || entries.iter().map(|record| &record.entry);
     let writes = entries().filter(|entry| entry.kind() == Kind::Write);
-    let mut found = Found {
+    let mut collector = Collector {
         indicators: Vec::new(),
         written: writes.map(|entry| &*entry.target).collect(),
     };
 
-    for address in origin.addresses().filter_map(|it| it.parse().ok()) {
-        found.add_address(address, "the login");
+    for address in origin.addresses().filter_map(|text| text.parse().ok()) {
+        collector.add_address(address, "the login");
     }
-    alerts.iter().for_each(|it| found.add_alert(&it.alert));
-    entries().for_each(|entry| found.add_entry(entry));
+    alerts
+        .iter()
+        .for_each(|item| collector.add_alert(&item.alert));
+    entries().for_each(|entry| collector.add_entry(entry));
 
     let rank = |kind: &IndicatorKind| {
         IndicatorKind::NAMES
             .iter()
-            .position(|it| *it == kind.as_str())
+            .position(|name| *name == kind.as_str())
     };
-    found
+    collector
         .indicators
-        .sort_by_key(|it| (it.routine, rank(&it.kind)));
-    found.indicators
+        .sort_by_key(|indicator| (indicator.routine, rank(&indicator.kind)));
+    collector.indicators
 }
 
-impl Found<'_> {
+impl Collector<'_> {
     fn add_entry(&mut self, entry: &JournalEntry) {
-        let program = program_of(&entry.command_line);
+        let program = program_name(&entry.command_line);
         match entry.kind() {
             Kind::Exec => {
                 for (path, sha256) in entry.hashed_files() {
@@ -84,24 +86,24 @@ impl Found<'_> {
 
     fn add_alert(&mut self, alert: &Alert) {
         let command = alert.command().unwrap_or_default();
-        let program = program_of(command);
+        let program = program_name(command);
         let executable = alert.processes.first().map(|process| &*process.exe_path);
 
         for (hash, path) in [
             ("proc.exe.sha256", executable.or(alert.text("proc.exepath"))),
             ("proc.script.sha256", alert.text("proc.script")),
         ] {
-            if let Some(sha256) = alert.text(hash).filter(|it| is_sha256(it)) {
+            if let Some(sha256) = alert.text(hash).filter(|value| is_sha256(value)) {
                 self.add_hash(sha256, path.unwrap_or(program));
             }
         }
-        if let Some(address) = alert.text("fd.sip").and_then(|it| it.parse().ok()) {
+        if let Some(address) = alert.text("fd.sip").and_then(|value| value.parse().ok()) {
             self.add_address(address, program);
         }
         let domain = alert.first_text(&["dns.name", "fd.sip.name"]);
         self.add_domain(domain.unwrap_or_default(), program);
 
-        // A correlation names the commands of its earlier steps, such as a download.
+        // Correlation alerts also include the commands from earlier steps, such as a download.
         let commands = alert
             .fields
             .iter()
@@ -117,7 +119,7 @@ impl Found<'_> {
     }
 
     fn add_urls(&mut self, command_line: &str) {
-        let program = program_of(command_line);
+        let program = program_name(command_line);
         for url in urls(command_line) {
             let is_local = ["://localhost", "://127.0.0.1"].iter().any(|host| {
                 let rest = url.split_once(host).map(|(_, rest)| rest);
@@ -146,21 +148,25 @@ impl Found<'_> {
     fn add(&mut self, kind: IndicatorKind, value: &str, source: &str, routine: bool) {
         let indicators = &mut self.indicators;
 
-        // A value that occurs again stays routine only if this occurrence is routine too. The hash
-        // of a system program, for example, is no longer routine once a copy of it runs from
-        // elsewhere.
-        if let Some(known) = indicators.iter_mut().find(|it| it.value == value) {
-            if known.routine && !routine {
-                known.routine = false;
-                source.clone_into(&mut known.source);
+        // A value is routine only if every occurrence is. For example, a system binary's hash stops
+        // being routine once a copy runs from another path.
+        if let Some(existing) = indicators
+            .iter_mut()
+            .find(|indicator| indicator.value == value)
+        {
+            if existing.routine && !routine {
+                existing.routine = false;
+                source.clone_into(&mut existing.source);
             }
             return;
         }
 
-        let alike = indicators
+        let same_kind = indicators
             .iter()
-            .filter(|it| it.kind == kind && it.routine == routine);
-        if (1..=VALUE_BYTES_MAX).contains(&value.len()) && alike.count() < KIND_MAX {
+            .filter(|indicator| indicator.kind == kind && indicator.routine == routine);
+        if (1..=VALUE_BYTES_MAX).contains(&value.len())
+            && same_kind.count() < INDICATORS_PER_KIND_MAX
+        {
             indicators.push(rest::Indicator {
                 kind,
                 value: value.to_owned(),
@@ -171,6 +177,6 @@ impl Found<'_> {
     }
 }
 
-fn program_of(command_line: &str) -> &str {
+fn program_name(command_line: &str) -> &str {
     command_line.split(' ').next().unwrap_or_default()
 }

@@ -1,4 +1,4 @@
-//! The log of an incident, as a user may read it.
+//! Renders an incident's log, filtered by the user's scope.
 
 use tiercel_proto::response::Requester;
 use tiercel_rest::{self as rest, LogEntryKind};
@@ -7,18 +7,19 @@ use tiercel_state::{Classification, Decision, Incident, IncidentEvent, LogEntry,
 use crate::auth::Principal;
 use crate::resources::to_rest;
 
-/// Converts the log. `incident` must be reduced to what the user may see.
+/// Converts the log to its REST representation. `incident` must already be restricted to the user's
+/// scope.
 pub(super) fn describe(incident: &Incident, principal: &Principal) -> Vec<rest::LogEntry> {
     let entries = incident.log.iter();
     entries
-        .filter(|entry| may_see(entry, principal))
+        .filter(|entry| is_visible(entry, principal))
         .map(|entry| describe_entry(entry, incident, principal))
         .collect()
 }
 
-/// Returns whether the user may see an entry of the log. An entry about a response can name a pod
-/// or a rule outside of the user's scope, so users with a scope see only their own responses.
-fn may_see(entry: &LogEntry, principal: &Principal) -> bool {
+/// Entries for response actions can name out-of-scope pods or rules, so scoped users see only the
+/// actions that they requested.
+fn is_visible(entry: &LogEntry, principal: &Principal) -> bool {
     let IncidentEvent::Responded { record, .. } = &entry.event else {
         return true;
     };
@@ -28,7 +29,7 @@ fn may_see(entry: &LogEntry, principal: &Principal) -> bool {
 
 fn describe_entry(entry: &LogEntry, incident: &Incident, principal: &Principal) -> rest::LogEntry {
     let (kind, text) = describe_event(&entry.event, incident);
-    let mut described = rest::LogEntry {
+    let mut result = rest::LogEntry {
         at: rfc3339(entry.at),
         kind,
         text,
@@ -41,23 +42,23 @@ fn describe_entry(entry: &LogEntry, incident: &Incident, principal: &Principal) 
         note,
     } = &entry.event
     {
-        described.author = Some(author.to_string());
+        result.author = Some(author.to_string());
         if let Decision::Resolve(classification) = decision {
-            described.classification = Some(to_rest::classification(*classification));
+            result.classification = Some(to_rest::classification(*classification));
         }
 
-        // The note of somebody else can mention what is outside of the user's scope.
+        // Other users' notes can reveal out-of-scope details.
         if principal.access.scope.is_empty() || **author == principal.author.to_string() {
-            described.note = note.to_string();
+            result.note = note.to_string();
         }
     }
     if let IncidentEvent::Responded { record, .. } = &entry.event {
-        described.author = Some(record.requester.to_string());
+        result.author = Some(record.requester.to_string());
         if let Requester::User { note, .. } = &record.requester {
-            described.note.clone_from(note);
+            result.note.clone_from(note);
         }
     }
-    described
+    result
 }
 
 fn describe_event(event: &IncidentEvent, incident: &Incident) -> (LogEntryKind, String) {
@@ -72,21 +73,21 @@ fn describe_event(event: &IncidentEvent, incident: &Incident) -> (LogEntryKind, 
             (kind, format!("{author} {action}"))
         }
         IncidentEvent::Reopened { rule } => {
-            // The rule is named only if the user may see one of its alerts.
+            // Only name the rule if the user can see one of its alerts.
             let visible = incident
                 .rules
                 .iter()
-                .find(|known| Some(&known.name) == rule.as_ref());
+                .find(|candidate| Some(&candidate.name) == rule.as_ref());
             let text = match visible {
-                Some(rule) => format!("open again because of a new finding: {}", rule.name),
-                None => "open again because of new findings".to_owned(),
+                Some(rule) => format!("reopened by a new finding: {}", rule.name),
+                None => "reopened by new findings".to_owned(),
             };
             (LogEntryKind::NewFindings, text)
         }
         IncidentEvent::Responded { agent, record } => (
             LogEntryKind::Response,
             format!(
-                "{}, asked by {}: {}",
+                "{}, requested by {}: {}",
                 agent.name,
                 record.requester,
                 record.describe()
@@ -94,11 +95,11 @@ fn describe_event(event: &IncidentEvent, incident: &Incident) -> (LogEntryKind, 
         ),
         IncidentEvent::Recovered => (
             LogEntryKind::Recovered,
-            "resolved because the component is healthy again".to_owned(),
+            "resolved because the component recovered".to_owned(),
         ),
         IncidentEvent::Expired => (
             LogEntryKind::Expired,
-            "expired without a decision, because its sender has too many incidents".to_owned(),
+            "expired without triage because its sender has too many incidents".to_owned(),
         ),
     }
 }

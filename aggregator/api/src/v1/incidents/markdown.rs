@@ -1,4 +1,4 @@
-//! An incident as a Markdown file.
+//! Renders an incident report as Markdown.
 
 use axum::response::{IntoResponse, Response};
 use tiercel_notify::escape_markdown;
@@ -10,7 +10,7 @@ use crate::server::endpoint::{Describe, Operation};
 pub(crate) struct Markdown(String);
 
 impl Markdown {
-    pub(super) fn of(
+    pub(super) fn render(
         details: &rest::IncidentDetails,
         artifacts: &rest::Artifacts,
         running: &rest::RunningProcesses,
@@ -29,18 +29,18 @@ impl Markdown {
         add_section(&mut lines, "Related incidents", related_lines(details));
 
         lines.push("\n## Timeline\n".to_owned());
-        lines.push("| Time | Host | User | Command | What it did | Alerts |".to_owned());
+        lines.push("| Time | Host | User | Command | Activity | Alerts |".to_owned());
         lines.push("|---|---|---|---|---|---|".to_owned());
         let activity = &details.activity;
         lines.extend(
             activity
                 .commands
                 .iter()
-                .map(|it| command_row(it, &details.timeline)),
+                .map(|command| command_row(command, &details.timeline)),
         );
 
         let gaps = activity.gaps.iter().map(|gap| format!("- {}", escape(gap)));
-        add_section(&mut lines, "What is not known", gaps.collect());
+        add_section(&mut lines, "Data gaps", gaps.collect());
         add_section(&mut lines, "Still running", running_lines(running));
         add_section(
             &mut lines,
@@ -49,7 +49,7 @@ impl Markdown {
         );
         add_section(
             &mut lines,
-            "To clean up",
+            "Cleanup",
             activity.cleanup.iter().map(cleanup_line).collect(),
         );
 
@@ -69,7 +69,7 @@ impl Markdown {
     }
 }
 
-/// Returns the title of the file and the list of facts below it.
+/// Returns the report's title and summary list.
 fn summary(details: &rest::IncidentDetails) -> Vec<String> {
     let incident = &details.incident;
     let verdict = match &incident.classification {
@@ -107,7 +107,7 @@ fn summary(details: &rest::IncidentDetails) -> Vec<String> {
     lines
 }
 
-/// Adds a heading and its items, unless there are no items.
+/// Appends a section unless it would be empty.
 fn add_section(lines: &mut Vec<String>, title: &str, items: Vec<String>) {
     if !items.is_empty() {
         lines.push(format!("\n## {title}\n"));
@@ -122,9 +122,12 @@ fn command_row(command: &rest::Command, timeline: &[rest::TimelineEntry]) -> Str
         .filter_map(|index| timeline.get(*index));
     let alerts = findings.map(|entry| {
         let rule = escape(&entry.alert.rule);
-        let object = entry.object.as_deref().filter(|it| !command.names(it));
+        let object = entry
+            .object
+            .as_deref()
+            .filter(|name| !command.mentions(name));
         let object = object
-            .map(|it| format!(" → {}", escape(it)))
+            .map(|name| format!(" → {}", escape(name)))
             .unwrap_or_default();
         let silenced = if entry.silenced { ", silenced" } else { "" };
         format!(
@@ -154,26 +157,22 @@ fn running_lines(running: &rest::RunningProcesses) -> Vec<String> {
     }
 
     for process in &running.processes {
-        let facts = [
+        let details = [
             process.hostname.clone(),
             format!("pid {}", process.pid),
             process.user.clone(),
         ];
-        let facts = Vec::from_iter(facts.into_iter().chain(process.sockets.clone())).join(", ");
-        let mark = if process.alerted {
-            " **has alerted**"
-        } else {
-            ""
-        };
+        let details = Vec::from_iter(details.into_iter().chain(process.sockets.clone())).join(", ");
+        let marker = if process.alerted { " **alerted**" } else { "" };
         lines.push(format!(
-            "- {} ({}){mark}",
+            "- {} ({}){marker}",
             escape(&process.command),
-            escape(&facts)
+            escape(&details)
         ));
     }
     for host in &running.missing {
         lines.push(format!(
-            "- Not known for {}: {}",
+            "- Couldn't check {}: {}",
             escape(&host.hostname),
             escape(&host.reason)
         ));
@@ -184,12 +183,12 @@ fn running_lines(running: &rest::RunningProcesses) -> Vec<String> {
 fn indicator_lines(indicators: &[rest::Indicator]) -> Vec<String> {
     let notable = indicators.iter().filter(|indicator| !indicator.routine);
     notable
-        .map(|it| {
+        .map(|indicator| {
             format!(
                 "- {} {} ({})",
-                it.kind,
-                escape(&it.value),
-                escape(&it.source)
+                indicator.kind,
+                escape(&indicator.value),
+                escape(&indicator.source)
             )
         })
         .collect()
@@ -239,36 +238,36 @@ fn related_lines(details: &rest::IncidentDetails) -> Vec<String> {
     lines
 }
 
-/// Returns the list item for a program, file or address: since when it occurs, and where else.
+/// Formats an artifact as a list item that shows when it was first seen and where else it appears.
 fn artifact_line(artifact: &rest::Artifact) -> String {
     let written = if artifact.written { "written " } else { "" };
     let since = if artifact.new {
-        "in no earlier alert".to_owned()
+        "not seen in earlier alerts".to_owned()
     } else {
-        format!("in alerts since {}", artifact.first_seen)
+        format!("first seen in an alert at {}", artifact.first_seen)
     };
 
-    let mut places = Vec::new();
+    let mut locations = Vec::new();
     if artifact.other_hosts > 0 {
         let names = escape(&artifact.other_hostnames.join(", "));
-        places.push(format!("other hosts: {} ({names})", artifact.other_hosts));
+        locations.push(format!("other hosts: {} ({names})", artifact.other_hosts));
     }
     if artifact.other_workloads > 0 {
         let names = escape(&artifact.other_workload_names.join(", "));
-        places.push(format!(
+        locations.push(format!(
             "other workloads: {} ({names})",
             artifact.other_workloads
         ));
     }
-    if places.is_empty() {
-        places.push("no alert elsewhere".to_owned());
+    if locations.is_empty() {
+        locations.push("no alerts elsewhere".to_owned());
     }
 
     format!(
         "- {written}{} {}: {since}, {}",
         artifact.kind,
         escape(&artifact.value),
-        places.join(", ")
+        locations.join(", ")
     )
 }
 
@@ -297,8 +296,8 @@ fn process_lines(processes: &[rest::Process]) -> Vec<String> {
     lines
 }
 
-/// Escapes text from an alert. Attackers choose that text, so it must not become markup, a new
-/// line, or a command for a terminal.
+/// Escapes attacker-controlled alert text so that it can't inject markup, newlines or terminal
+/// escape sequences.
 fn escape(text: &str) -> String {
     escape_markdown(&text.replace(char::is_control, "\u{fffd}"))
 }

@@ -1,5 +1,4 @@
-//! `/api/v1/incidents`: the alerts of one origin, as a list and as a report, and the decisions
-//! about them.
+//! `/api/v1/incidents`: incident lists, reports and triage.
 
 mod activity;
 mod advice;
@@ -27,7 +26,7 @@ use tiercel_alert::IncidentGroupKey;
 use tiercel_rest as rest;
 use tiercel_state::{Classification, Incident, IncidentStatus};
 
-pub(crate) use self::decisions::{decide, propose_silence};
+pub(crate) use self::decisions::{propose_silence, triage};
 use self::markdown::Markdown;
 use self::report::Report;
 pub(crate) use self::responses::{respond, undo};
@@ -38,36 +37,37 @@ use crate::server::extract::{Json, Path, UrlQuery};
 use crate::server::query;
 use crate::{Api, ApiError};
 
-/// Parameters in addition to those of a search.
+/// Parameters accepted in addition to the common search parameters.
 #[derive(Debug, Deserialize, JsonSchema)]
 pub(crate) struct ListQuery {
-    /// Only incidents with this status: `open`, `acknowledged`, `resolved` or `expired`. Separate
-    /// several by commas.
+    /// Only incidents with one of these comma-separated statuses: `open`, `acknowledged`,
+    /// `resolved` or `expired`.
     status: Option<String>,
-    /// Only incidents that were resolved with this verdict.
+    /// Only incidents resolved with this classification.
     #[schemars(extend("enum" = ["true_positive", "benign", "false_positive"]))]
     classification: Option<String>,
     /// Only incidents with this assignee.
     assignee: Option<String>,
-    /// Only incidents of the group with this key.
+    /// Only incidents in the group with this key.
     group: Option<String>,
-    /// Order: the latest alert first, or as in the queue. Default: `last_seen`.
+    /// Sort order: `last_seen` (most recent alert first) or `priority` (queue order). Default:
+    /// `last_seen`.
     #[schemars(extend("enum" = ["last_seen", "priority"]))]
     sort: Option<String>,
-    /// `next_cursor` of the previous page.
+    /// The `next_cursor` value from the previous page.
     cursor: Option<String>,
 }
 
-/// The properties that the incidents of a list must have. `None` accepts any value.
-struct Wanted<'a> {
+/// Filters for the incident list. `None` matches any value.
+struct IncidentFilter<'a> {
     statuses: Option<Vec<IncidentStatus>>,
     classification: Option<Classification>,
     assignee: Option<&'a str>,
     group: Option<IncidentGroupKey>,
 }
 
-/// Lists incidents. With a condition, only incidents with a matching alert are listed, but each is
-/// shown with all of its alerts.
+/// Lists incidents. A condition selects incidents with at least one matching alert, but each result
+/// still reflects all of its alerts.
 pub(crate) async fn list(
     State(api): State<Arc<Api>>,
     principal: Principal,
@@ -77,9 +77,9 @@ pub(crate) async fn list(
 ) -> Result<Json<rest::Incidents>, ApiError> {
     consistency.wait(&api).await?;
 
-    let wanted = Wanted::parse(&parameters)?;
-    let skipped = query::parse_offset(parameters.cursor.as_deref())?;
-    let own_names = [
+    let filter = IncidentFilter::parse(&parameters)?;
+    let offset = query::parse_offset(parameters.cursor.as_deref())?;
+    let extra_parameters = [
         "status",
         "classification",
         "assignee",
@@ -88,17 +88,17 @@ pub(crate) async fn list(
         "cursor",
         "consistency",
     ];
-    let query = query::parse_page(pairs, &own_names, api.view.now(), principal.scope()?)?;
+    let query = query::parse_page(pairs, &extra_parameters, api.view.now(), principal.scope()?)?;
 
     let mut found = incidents::find(&api, &principal, &query, |incident| {
-        wanted.accepts(incident)
+        filter.matches(incident)
     })
     .await?;
-    sort(&mut found.incidents, given(&parameters.sort))?;
+    sort(&mut found.incidents, non_empty(&parameters.sort))?;
 
     let total = found.incidents.len();
-    let end = skipped.saturating_add(query.limit);
-    let page = found.incidents.iter().skip(skipped).take(query.limit);
+    let end = offset.saturating_add(query.limit);
+    let page = found.incidents.iter().skip(offset).take(query.limit);
     Ok(Json(rest::Incidents {
         incidents: page.map(|incident| incidents::describe(incident)).collect(),
         total,
@@ -107,37 +107,38 @@ pub(crate) async fn list(
     }))
 }
 
-impl<'a> Wanted<'a> {
+impl<'a> IncidentFilter<'a> {
     fn parse(parameters: &'a ListQuery) -> Result<Self, ApiError> {
-        let classification = given(&parameters.classification).map(incidents::parse_classification);
-        let group = given(&parameters.group).map(incidents::parse_group);
+        let classification =
+            non_empty(&parameters.classification).map(incidents::parse_classification);
+        let group = non_empty(&parameters.group).map(incidents::parse_group);
 
         Ok(Self {
             statuses: incidents::parse_statuses(parameters.status.as_deref())?,
             classification: classification.transpose()?,
-            assignee: given(&parameters.assignee),
+            assignee: non_empty(&parameters.assignee),
             group: group.transpose()?,
         })
     }
 
-    fn accepts(&self, incident: &Incident) -> bool {
+    fn matches(&self, incident: &Incident) -> bool {
         self.statuses
             .as_ref()
             .is_none_or(|statuses| statuses.contains(&incident.status))
             && self
                 .classification
-                .is_none_or(|wanted| incident.classification == Some(wanted))
+                .is_none_or(|expected| incident.classification == Some(expected))
             && self
                 .assignee
-                .is_none_or(|wanted| incident.assignee.as_deref() == Some(wanted))
+                .is_none_or(|expected| incident.assignee.as_deref() == Some(expected))
             && self
                 .group
-                .is_none_or(|wanted| incident.incident_group == wanted)
+                .is_none_or(|expected| incident.incident_group == expected)
     }
 }
 
-/// Returns the text of a parameter unless it is empty, because forms send empty parameters.
-fn given(parameter: &Option<String>) -> Option<&str> {
+/// Treats an empty parameter as unset because forms submit blank fields.
+fn non_empty(parameter: &Option<String>) -> Option<&str> {
     parameter.as_deref().filter(|text| !text.is_empty())
 }
 
@@ -146,8 +147,12 @@ fn sort(found: &mut [Arc<Incident>], order: Option<&str>) -> Result<(), ApiError
         "last_seen" => found.sort_by_key(|incident| (Reverse(incident.last_at), incident.id)),
         "priority" => incidents::sort_by_urgency(found),
         unknown => {
-            let reason = format!("`{unknown}` is unknown");
-            return Err(ApiError::parameter("sort", reason, "last_seen or priority"));
+            let reason = format!("unknown value `{unknown}`");
+            return Err(ApiError::parameter(
+                "sort",
+                reason,
+                "expected last_seen or priority",
+            ));
         }
     }
     Ok(())
@@ -155,47 +160,48 @@ fn sort(found: &mut [Arc<Incident>], order: Option<&str>) -> Result<(), ApiError
 
 #[derive(Debug, Deserialize, JsonSchema)]
 pub(crate) struct ShowQuery {
-    /// Whether the activity is included, and the incidents that it relates. Default: true.
+    /// Whether to include the incident's activity and the related incidents derived from it.
+    /// Default: true.
     activity: Option<bool>,
 }
 
-/// Shows an incident with its timeline, its activity, its processes, its log and its related incidents.
+/// Returns an incident with its timeline, activity, processes, log and related incidents.
 pub(crate) async fn show(
     State(api): State<Arc<Api>>,
     principal: Principal,
     Path(id): Path<String>,
-    UrlQuery(own): UrlQuery<ShowQuery>,
+    UrlQuery(parameters): UrlQuery<ShowQuery>,
     UrlQuery(consistency): UrlQuery<Consistency>,
 ) -> Result<Json<rest::IncidentDetails>, ApiError> {
     consistency.wait(&api).await?;
     let report = Report::read(&api, &principal, &id).await?;
-    let with_activity = own.activity.unwrap_or(true);
+    let with_activity = parameters.activity.unwrap_or(true);
     Ok(Json(report.details(&api, &principal, with_activity).await?))
 }
 
 #[derive(Debug, Deserialize, JsonSchema)]
 pub(crate) struct ArtifactsQuery {
-    /// Only artifacts of this kind. Programs take the least time.
+    /// Only artifacts of this kind. `program` is the fastest to look up.
     #[schemars(extend("enum" = ["program", "file", "address"]))]
     kind: Option<artifacts::Kind>,
 }
 
-/// Says for each program, file and address of an incident whether it is new, and where else it
-/// occurs.
+/// Lists an incident's programs, files and addresses, including whether each is new and where else
+/// it has been seen.
 pub(crate) async fn list_artifacts(
     State(api): State<Arc<Api>>,
     principal: Principal,
     Path(id): Path<String>,
-    UrlQuery(own): UrlQuery<ArtifactsQuery>,
+    UrlQuery(parameters): UrlQuery<ArtifactsQuery>,
     UrlQuery(consistency): UrlQuery<Consistency>,
 ) -> Result<Json<rest::Artifacts>, ApiError> {
     consistency.wait(&api).await?;
     let report = Report::read(&api, &principal, &id).await?;
-    let artifacts = artifacts::find(&api, principal.filter()?, &report, own.kind).await?;
+    let artifacts = artifacts::find(&api, principal.filter()?, &report, parameters.kind).await?;
     Ok(Json(artifacts))
 }
 
-/// Asks the agents of an incident which processes of its origin run now.
+/// Queries an incident's agents for processes from its origin that are still running.
 pub(crate) async fn list_processes(
     State(api): State<Arc<Api>>,
     principal: Principal,
@@ -207,7 +213,7 @@ pub(crate) async fn list_processes(
     Ok(Json(report.running_processes(&api, &principal).await?))
 }
 
-/// Exports an incident as Markdown, for a ticket.
+/// Exports an incident as Markdown for use in a ticket.
 pub(crate) async fn export(
     State(api): State<Arc<Api>>,
     principal: Principal,
@@ -220,5 +226,5 @@ pub(crate) async fn export(
     let running = report.running_processes(&api, &principal).await?;
     let with_activity = true;
     let details = report.details(&api, &principal, with_activity).await?;
-    Ok(Markdown::of(&details, &artifacts, &running))
+    Ok(Markdown::render(&details, &artifacts, &running))
 }

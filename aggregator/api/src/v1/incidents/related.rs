@@ -1,5 +1,5 @@
-//! Finds the incidents that may be part of the same activity as another one. An attack that moves
-//! to another host has another origin there, and so another incident.
+//! Finds incidents that may be part of the same attack. Lateral movement creates a new origin on
+//! each host, and therefore a separate incident.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::net::IpAddr;
@@ -13,33 +13,31 @@ use tiercel_rest as rest;
 use tiercel_state::{Incident, Sender, SenderKind, State};
 
 use crate::auth::Principal;
-use crate::resources::activity::refusal_of;
-use crate::resources::fair_share::shorten;
+use crate::resources::activity::scope_error;
+use crate::resources::fair_share::truncate;
 use crate::resources::incidents::{self, Urgency};
 use crate::resources::search;
 use crate::{Api, ApiError};
 
 const HOUR_MS: u64 = 3_600_000;
 
-/// Incidents on the two ends of a login, or of the same group, are related if they are at most this
-/// far apart.
-const NEAR_MS: u64 = HOUR_MS;
-/// Logins from the same address are related if they are at most this far apart. Without a limit,
-/// all the work of an administrator would be related.
-const SAME_ADDRESS_MS: u64 = 24 * HOUR_MS;
+/// Maximum time between incidents that are related by a login or by their group.
+const LINK_WINDOW_MS: u64 = HOUR_MS;
+/// Maximum time between related logins from the same address. Without this limit, everything an
+/// administrator does would be related.
+const SAME_ADDRESS_WINDOW_MS: u64 = 24 * HOUR_MS;
 
-/// A hash or a URL relates incidents only if at most this many others have it.
-const RARE_MAX: usize = 10;
-/// Limit for the hashes and URLs of an incident that are looked up.
-const LOOKED_UP_MAX: usize = 12;
+/// A hash or URL that appears in more than this many other incidents is too common to link them.
+const INDICATOR_MATCHES_MAX: usize = 10;
+/// Maximum number of hashes and URLs to look up per incident.
+const LOOKUPS_MAX: usize = 12;
 
-/// Limit for the related incidents in a response.
+/// Maximum number of related incidents in a response.
 const RELATED_MAX: usize = 50;
 
-/// The incidents that are related to one incident.
 #[derive(Debug, Default)]
-pub(super) struct Related {
-    /// The first [`RELATED_MAX`] incidents, those of the same group last.
+pub(super) struct RelatedIncidents {
+    /// Up to [`RELATED_MAX`] incidents, with same-group incidents last.
     pub(super) incidents: Vec<rest::RelatedIncident>,
     pub(super) total: usize,
 }
@@ -47,12 +45,12 @@ pub(super) struct Related {
 /// How another incident is linked to this one.
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum Link {
-    /// This incident is a login that came from the node of the other one.
+    /// This incident is a login from the other incident's node.
     LoginSource {
         node: Text,
         address: IpAddr,
     },
-    /// The other incident is a login that came from the node of this one.
+    /// The other incident is a login from this incident's node.
     LoginTarget {
         node: Text,
         address: IpAddr,
@@ -62,23 +60,23 @@ enum Link {
     SameGroup,
 }
 
-/// The nodes that have each IP address, as their agents report it.
+/// Nodes indexed by the IP addresses that their agents report.
 struct Nodes<'a>(BTreeMap<IpAddr, BTreeSet<&'a Text>>);
 
-/// Returns the related incidents that the user may see.
+/// Returns the related incidents that are visible to the user.
 pub(super) async fn find(
     api: &Api,
     principal: &Principal,
     incident: &Incident,
     indicators: &[rest::Indicator],
-) -> Result<Related, ApiError> {
-    let mut shared = sharing_indicators(api, principal, incident, indicators).await?;
+) -> Result<RelatedIncidents, ApiError> {
+    let mut shared = find_by_indicators(api, principal, incident, indicators).await?;
     let mut links: HashMap<AlertId, Link> = HashMap::new();
     let mut candidates = Vec::new();
     api.view.read(&mut |state| {
-        let nodes = Nodes::of(state);
+        let nodes = Nodes::from_state(state);
         for other in state.incidents().filter(|other| other.id != incident.id) {
-            // That two incidents are in the same group is the weakest link.
+            // Any other link takes precedence over a shared group.
             let link = link(incident, other, &nodes);
             let strong = link.clone().filter(|link| *link != Link::SameGroup);
             let same_indicator = shared.remove(&other.id).map(Link::SameIndicator);
@@ -94,45 +92,45 @@ pub(super) async fn find(
         .incidents;
     visible.sort_by_cached_key(|other| {
         let is_same_group = links[&other.id] == Link::SameGroup;
-        (is_same_group, Urgency::of(other), other.id)
+        (is_same_group, Urgency::from_incident(other), other.id)
     });
 
-    let shown = shorten(visible.iter().collect(), RELATED_MAX, |other| {
+    let shown = truncate(visible.iter().collect(), RELATED_MAX, |other| {
         &other.contributors
     });
-    let described = shown
+    let results = shown
         .kept
         .into_iter()
         .map(|other| links[&other.id].describe(other));
-    Ok(Related {
-        incidents: described.collect(),
+    Ok(RelatedIncidents {
+        incidents: results.collect(),
         total: visible.len(),
     })
 }
 
-/// Returns the other incidents whose activity contains one of the rare hashes or URLs in
-/// `indicators`. Each incident is mapped to the first such indicator that it contains.
-async fn sharing_indicators(
+/// Finds other incidents that share a rare hash or URL with this one, and maps each to the first
+/// shared indicator.
+async fn find_by_indicators(
     api: &Api,
     principal: &Principal,
     incident: &Incident,
     indicators: &[rest::Indicator],
 ) -> Result<HashMap<AlertId, rest::Indicator>, ApiError> {
-    let is_tagged = |it: &&rest::Indicator| {
-        !it.routine
+    let is_tagged = |indicator: &&rest::Indicator| {
+        !indicator.routine
             && matches!(
-                it.kind,
+                indicator.kind,
                 rest::IndicatorKind::Hash | rest::IndicatorKind::Url
             )
     };
-    let wanted = Vec::from_iter(
+    let candidates = Vec::from_iter(
         indicators
             .iter()
             .filter(is_tagged)
-            .take(LOOKED_UP_MAX)
+            .take(LOOKUPS_MAX)
             .cloned(),
     );
-    if wanted.is_empty() || refusal_of(principal.scope()?.as_ref()).is_some() {
+    if candidates.is_empty() || scope_error(principal.scope()?.as_ref()).is_some() {
         return Ok(HashMap::new());
     }
 
@@ -142,9 +140,10 @@ async fn sharing_indicators(
         ..Query::default()
     };
     search::run_in(api, api.history.activity(), query, move |history, query| {
-        // When activity is stored, its hashes and URLs become its tags, so the search tests `tags`.
+        // Stored activity is tagged with its hashes and URLs.
         let others_with = |indicators: &[rest::Indicator]| {
-            let tags = Vec::from_iter(indicators.iter().map(|it| quote(&it.value))).join(",");
+            let tags = Vec::from_iter(indicators.iter().map(|indicator| quote(&indicator.value)))
+                .join(",");
             let Ok(condition) = SearchCondition::parse(&format!("tags intersects ({tags})")) else {
                 return Ok(Vec::new());
             };
@@ -155,15 +154,18 @@ async fn sharing_indicators(
             Ok::<_, HistoryError>(Vec::from_iter(found.into_keys().filter(|id| *id != own_id)))
         };
 
-        // Most incidents share no indicator with others. One search for all indicators together
-        // detects that case, and saves a search for each indicator.
+        // Fast path: most incidents share no indicators, which a single combined search can
+        // confirm.
         let mut shared = HashMap::new();
-        if others_with(&wanted)?.is_empty() {
+        if others_with(&candidates)?.is_empty() {
             return Ok(shared);
         }
-        for indicator in &wanted {
+        for indicator in &candidates {
             let others = others_with(std::slice::from_ref(indicator))?;
-            for id in others.iter().filter(|_| others.len() <= RARE_MAX) {
+            for id in others
+                .iter()
+                .filter(|_| others.len() <= INDICATOR_MATCHES_MAX)
+            {
                 shared.entry(*id).or_insert_with(|| indicator.clone());
             }
         }
@@ -172,33 +174,34 @@ async fn sharing_indicators(
     .await
 }
 
-/// Returns the strongest link between two incidents, if they have one.
+/// Returns the strongest link between two incidents, if any.
 fn link(this: &Incident, other: &Incident, nodes: &Nodes<'_>) -> Option<Link> {
     // Incidents that overlap in time have no gap.
     let gap_ms = u64::max(
         this.first_at.0.saturating_sub(other.last_at.0),
         other.first_at.0.saturating_sub(this.last_at.0),
     );
-    if gap_ms > SAME_ADDRESS_MS {
+    if gap_ms > SAME_ADDRESS_WINDOW_MS {
         return None;
     }
 
-    let is_near = gap_ms <= NEAR_MS;
-    if is_near && let Some((node, address)) = nodes.source_of(this, other) {
+    let is_within_window = gap_ms <= LINK_WINDOW_MS;
+    if is_within_window && let Some((node, address)) = nodes.login_source(this, other) {
         return Some(Link::LoginSource { node, address });
     }
-    if is_near && let Some((node, address)) = nodes.source_of(other, this) {
+    if is_within_window && let Some((node, address)) = nodes.login_source(other, this) {
         return Some(Link::LoginTarget { node, address });
     }
 
-    let shared = addresses(this).find(|own| addresses(other).any(|address| address == *own));
-    let same_group =
-        (is_near && this.incident_group == other.incident_group).then_some(Link::SameGroup);
+    let shared =
+        addresses(this).find(|candidate| addresses(other).any(|address| address == *candidate));
+    let same_group = (is_within_window && this.incident_group == other.incident_group)
+        .then_some(Link::SameGroup);
     shared.map(Link::SameAddress).or(same_group)
 }
 
-/// Returns the addresses from which the login of an incident came. A loopback address means another
-/// machine on each host, so it is left out.
+/// Returns the source addresses of an incident's login. Loopback addresses are skipped because they
+/// refer to a different machine on every host.
 fn addresses(incident: &Incident) -> impl Iterator<Item = IpAddr> {
     incident.origin.addresses().filter_map(parse_address)
 }
@@ -208,8 +211,8 @@ fn parse_address(text: &str) -> Option<IpAddr> {
     (!address.is_loopback()).then_some(address)
 }
 
-/// Returns the agents that have reported an incident. Their names come from certificates, whereas
-/// an alert can claim any host name.
+/// Returns the agents that reported an incident. Agent names come from certificates, whereas an
+/// alert can claim any hostname.
 fn agents(incident: &Incident) -> impl Iterator<Item = &Text> {
     let is_agent = |sender: &&Sender| sender.kind == SenderKind::Agent;
     let senders = incident.rules.iter().map(|rule| &rule.sender);
@@ -217,7 +220,7 @@ fn agents(incident: &Incident) -> impl Iterator<Item = &Text> {
 }
 
 impl<'a> Nodes<'a> {
-    fn of(state: &'a State) -> Self {
+    fn from_state(state: &'a State) -> Self {
         let mut by_address: BTreeMap<IpAddr, BTreeSet<&Text>> = BTreeMap::new();
         for (name, agent) in state.agents().iter() {
             for address in agent
@@ -232,13 +235,13 @@ impl<'a> Nodes<'a> {
         Self(by_address)
     }
 
-    /// Returns the node of `source` and its address, if `login` came from that address.
-    fn source_of(&self, login: &Incident, source: &Incident) -> Option<(Text, IpAddr)> {
+    /// If `login` came from one of the nodes in `source`, returns that node and its address.
+    fn login_source(&self, login: &Incident, source: &Incident) -> Option<(Text, IpAddr)> {
         addresses(login).find_map(|address| {
             let nodes = self.0.get(&address)?;
 
-            // Many nodes have the same address on their bridge for containers. If the node on which
-            // the login happened has the address itself, the login did not come from another node.
+            // Many nodes share the same container bridge address. If the login's own node has the
+            // address, the login was local.
             if agents(login).any(|agent| nodes.contains(agent)) {
                 return None;
             }
@@ -257,23 +260,23 @@ impl Link {
             ),
             Self::LoginTarget { node, address } => (
                 rest::Relation::LoginTarget,
-                format!("a login that came from {node} ({address})"),
+                format!("login from {node} ({address})"),
             ),
             Self::SameAddress(address) => (
                 rest::Relation::SameAddress,
-                format!("also a login from {address}"),
+                format!("another login from {address}"),
             ),
             Self::SameIndicator(indicator) => (
                 rest::Relation::SameIndicator,
                 if indicator.kind == rest::IndicatorKind::Hash {
-                    format!("also ran the file that is {} here", indicator.source)
+                    format!("ran a file with the same hash as {}", indicator.source)
                 } else {
                     format!("also used {}", indicator.value)
                 },
             ),
             Self::SameGroup => (
                 rest::Relation::SameGroup,
-                "began with the same rule and program".to_owned(),
+                "started with the same rule and program".to_owned(),
             ),
         };
 

@@ -1,4 +1,4 @@
-//! Reads the alerts of an incident from the history, and builds its timeline and its process tree.
+//! Builds an incident's timeline and process tree from its stored alerts.
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
@@ -10,46 +10,47 @@ use tiercel_history::{
 use tiercel_rest as rest;
 use tiercel_state::{Incident, UnixMillis};
 
-use super::commands::Alerted;
+use super::commands::IncidentAlert;
 use super::{activity, advice, entry_point, log, related, running, silenced};
 use crate::auth::Principal;
 use crate::resources::{alerts, incidents, process_tree, search};
 use crate::{Api, ApiError};
 
-/// Limit for the findings of a timeline. Nobody could read a longer timeline.
+/// Maximum number of findings in a timeline. Anything longer would be unreadable.
 const ENTRIES_MAX: usize = 200;
 
-/// Limit for the repeated alerts whose processes are added to the process tree and to the commands.
-const REPETITIONS_MAX: usize = 200;
+/// Maximum number of repeat alerts that contribute to the process tree and command list.
+const REPEATS_MAX: usize = 200;
 
-/// An incident with the alerts that a user may see.
+/// An incident and the alerts that are visible to the user.
 pub(super) struct Report {
     pub(super) incident: Arc<Incident>,
-    /// The timeline, sorted by the time of the event.
-    pub(super) entries: Vec<Entry>,
-    /// The search for all alerts of the incident that the user may see.
+    /// The timeline, sorted by event time.
+    pub(super) entries: Vec<TimelineEntry>,
+    /// Matches all of the incident's alerts that are visible to the user.
     query: Query,
-    /// Why the timeline is incomplete, if it is.
+    /// The reason that the timeline is incomplete, if any.
     missing: Option<String>,
 }
 
-/// An entry of the timeline: a finding with its first alert in the incident.
-pub(super) struct Entry {
-    /// The first alert, as the history stores it.
+/// A finding and its first alert in the incident.
+pub(super) struct TimelineEntry {
+    /// The first alert, as stored.
     stored: HistoryAlert,
-    /// The first alert, parsed and with its processes.
+    /// The first alert, parsed, including its processes.
     pub(super) alert: Alert,
     counts: FindingCounts,
-    /// The latest alert of the finding.
+    /// The finding's latest alert.
     latest: HistoryAlert,
 }
 
 impl Report {
-    /// Reads the incident with this ID. It is not found if the user may see none of its findings.
+    /// Loads an incident by ID. Returns a not-found error if the user can't see any of its
+    /// findings.
     pub(super) async fn read(api: &Api, principal: &Principal, id: &str) -> Result<Self, ApiError> {
         let incident = incidents::by_id(api, id)?;
         let now = api.view.now();
-        let query = incidents::alerts_of(std::slice::from_ref(&incident), principal.filter()?);
+        let query = incidents::alerts_query(std::slice::from_ref(&incident), principal.filter()?);
         let has_scope = !principal.access.scope.is_empty();
 
         let stored = search::run(api, query.clone(), move |history, query| {
@@ -57,8 +58,7 @@ impl Report {
         })
         .await?;
 
-        // The incident in the replicated state includes alerts that a user with a scope may not
-        // see.
+        // The replicated incident can include alerts outside the user's scope.
         let incident = if has_scope {
             let visible = stored.visible.as_ref();
             let narrowed = visible.and_then(|counts| incidents::narrow(&incident, counts));
@@ -68,7 +68,7 @@ impl Report {
         };
 
         let mut report = Self {
-            missing: stored.gap(incident.alerts),
+            missing: stored.incomplete_reason(incident.alerts),
             entries: stored.timeline(),
             incident,
             query,
@@ -89,39 +89,41 @@ impl Report {
         };
 
         let now = api.view.now();
-        let counts_visible_part = false;
+        let count_visible = false;
         let stored = search::run(api, query, move |history, query| {
-            StoredFindings::read(history, query, now, counts_visible_part)
+            StoredFindings::read(history, query, now, count_visible)
         })
         .await?;
 
         let mut entries = stored.timeline();
-        entries.retain(|it| silenced::has_origin(&self.incident, &it.alert, &it.stored.sender));
+        entries.retain(|entry| {
+            silenced::has_origin(&self.incident, &entry.alert, &entry.stored.sender)
+        });
         self.entries.extend(entries);
         self.entries
             .sort_by_key(|entry| (entry.alert.time, entry.stored.cursor));
 
         if self.missing.is_none() {
             self.missing = stored
-                .gap(0)
+                .incomplete_reason(0)
                 .map(|gap| format!("among the silenced alerts, {gap}"));
         }
         Ok(())
     }
 
-    /// Converts the report for the response, and adds the activity, the process tree, the advice of
-    /// the rules and the related incidents.
+    /// Converts the report to its REST representation, adding the activity, process tree, rule
+    /// advice and related incidents.
     pub(super) async fn details(
         self,
         api: &Api,
         principal: &Principal,
         with_activity: bool,
     ) -> Result<rest::IncidentDetails, ApiError> {
-        let repetitions = self.repetitions(api).await?;
-        let (tree, process_indexes) = self.process_tree(&repetitions);
+        let repeats = self.read_repeats(api).await?;
+        let (tree, process_indexes) = self.process_tree(&repeats);
         let mut activity = rest::Activity::default();
         if with_activity {
-            let alerts = self.known_alerts(&repetitions);
+            let alerts = self.known_alerts(&repeats);
             activity = activity::read(api, principal, &self.incident, alerts).await?;
         }
 
@@ -145,60 +147,61 @@ impl Report {
         })
     }
 
-    /// Asks the agents of the incident which processes of its origin run now.
+    /// Queries the incident's agents for processes from its origin that are still running.
     pub(super) async fn running_processes(
         &self,
         api: &Api,
         principal: &Principal,
     ) -> Result<rest::RunningProcesses, ApiError> {
-        let repetitions = self.repetitions(api).await?;
+        let repeats = self.read_repeats(api).await?;
         Ok(rest::RunningProcesses {
-            alerts_complete: self.missing.is_none() && repetitions.next_cursor.is_none(),
-            ..running::find(api, principal, &self.known_alerts(&repetitions)).await?
+            alerts_complete: self.missing.is_none() && repeats.next_cursor.is_none(),
+            ..running::find(api, principal, &self.known_alerts(&repeats)).await?
         })
     }
 
-    /// Returns the alerts that name the processes and the hosts of the incident.
-    pub(super) async fn alerts(&self, api: &Api) -> Result<Vec<Alerted>, ApiError> {
-        Ok(self.known_alerts(&self.repetitions(api).await?))
+    /// Returns the alerts that identify the incident's processes and hosts.
+    pub(super) async fn alerts(&self, api: &Api) -> Result<Vec<IncidentAlert>, ApiError> {
+        Ok(self.known_alerts(&self.read_repeats(api).await?))
     }
 
-    /// Reads the oldest alerts of the incident, because the later alerts of a finding can come from
-    /// other processes than its first alert. Returns an empty page without a search unless a
-    /// finding has several alerts and names its processes.
-    async fn repetitions(&self, api: &Api) -> Result<Page, ApiError> {
-        let has_repetitions = self
+    /// Loads the incident's oldest alerts, since repeats of a finding can come from different
+    /// processes. Skips the search unless some finding has both multiple alerts and process
+    /// details.
+    async fn read_repeats(&self, api: &Api) -> Result<Page, ApiError> {
+        let has_repeats = self
             .entries
             .iter()
             .any(|entry| entry.counts.alerts > 1 && !entry.alert.processes.is_empty());
-        if !has_repetitions {
+        if !has_repeats {
             return Ok(Page::default());
         }
 
         let query = Query {
             is_oldest_first: true,
-            limit: REPETITIONS_MAX,
+            limit: REPEATS_MAX,
             ..self.query.clone()
         };
         search::run(api, query, |history, query| history.query(query)).await
     }
 
-    /// Returns the first and the latest alert of each finding of the timeline, and the repetitions.
-    fn known_alerts(&self, repetitions: &Page) -> Vec<Alerted> {
+    /// Returns each finding's first and latest alert, plus the repeats.
+    fn known_alerts(&self, repeats: &Page) -> Vec<IncidentAlert> {
         let mut known = Vec::new();
         for (finding, entry) in self.entries.iter().enumerate() {
-            let of_finding = |it: &&HistoryAlert| {
-                it.fingerprint == entry.stored.fingerprint && it.incident == entry.stored.incident
+            let in_finding = |other: &&HistoryAlert| {
+                other.fingerprint == entry.stored.fingerprint
+                    && other.incident == entry.stored.incident
             };
-            let repetitions = repetitions.alerts.iter().filter(of_finding);
+            let finding_repeats = repeats.alerts.iter().filter(in_finding);
 
             let mut positions = BTreeSet::new();
             for stored in [&entry.stored, &entry.latest]
                 .into_iter()
-                .chain(repetitions)
+                .chain(finding_repeats)
             {
                 let alert = positions.insert(stored.cursor).then(|| parse(stored));
-                known.extend(alert.flatten().map(|alert| Alerted {
+                known.extend(alert.flatten().map(|alert| IncidentAlert {
                     alert,
                     sender: stored.sender.clone(),
                     finding,
@@ -209,24 +212,24 @@ impl Report {
         known
     }
 
-    /// Returns the process tree, and for each entry of the timeline the index of its process.
-    fn process_tree(&self, repetitions: &Page) -> (rest::ProcessTree, Vec<Option<usize>>) {
+    /// Returns the process tree and each timeline entry's index into it.
+    fn process_tree(&self, repeats: &Page) -> (rest::ProcessTree, Vec<Option<usize>>) {
         let first_alerts: Vec<HistoryAlert> = self
             .entries
             .iter()
             .map(|entry| entry.stored.clone())
             .collect();
-        let (processes, indexes) = process_tree::build(&first_alerts, repetitions.alerts.iter());
+        let (processes, indexes) = process_tree::build(&first_alerts, repeats.alerts.iter());
         let tree = rest::ProcessTree {
             processes,
             alerted: None,
-            complete: self.missing.is_none() && repetitions.next_cursor.is_none(),
+            complete: self.missing.is_none() && repeats.next_cursor.is_none(),
         };
         (tree, indexes)
     }
 
     fn entry_point(&self) -> String {
-        // Before the first warning, an origin can have notices that are unrelated to the attack.
+        // Notices that precede the first warning may be unrelated to the attack.
         let first_warning = self
             .entries
             .iter()
@@ -239,7 +242,7 @@ impl Report {
     }
 }
 
-impl Entry {
+impl TimelineEntry {
     fn describe(&self, process: Option<usize>) -> rest::TimelineEntry {
         rest::TimelineEntry {
             alert: alerts::describe(&self.stored),
@@ -254,24 +257,22 @@ impl Entry {
     }
 }
 
-/// What the history has of the findings of an incident.
+/// An incident's findings, as stored in the history.
 struct StoredFindings {
     counts: HashMap<Fingerprint, FindingCounts>,
-    /// The first and the latest alert of each finding, for the [`ENTRIES_MAX`] most severe
-    /// findings.
+    /// The first and latest alert for each of the [`ENTRIES_MAX`] most severe findings.
     alerts: Vec<HistoryAlert>,
-    /// The counts of the part of the incident that a user with a scope may see.
+    /// Counts for the part of the incident that is within the user's scope.
     visible: Option<IncidentCounts>,
-    /// Describes the alerts of this period that the history lacks.
+    /// Describes any gap in the history during this time range.
     missing: Option<String>,
-    /// Whether the search counted all alerts before its time limit.
+    /// Whether the search finished before its timeout.
     is_complete: bool,
 }
 
 impl StoredFindings {
-    /// Reads from the history the counts of the findings that match the query, and the first and
-    /// latest alert of the most severe ones. For a user with a scope, it also counts the visible
-    /// part of the incident.
+    /// Counts the matching findings and loads the first and latest alert for the most severe ones.
+    /// For a scoped user, also counts the visible part of the incident.
     fn read(
         history: &dyn Backend,
         query: &Query,
@@ -280,7 +281,7 @@ impl StoredFindings {
     ) -> Result<Self, HistoryError> {
         let (counts, is_complete) = history.findings(query, now)?;
 
-        // The most severe priority is the smallest. `oldest` and `newest` are positions of alerts.
+        // More severe priorities sort first.
         let mut by_severity: Vec<&FindingCounts> = counts.values().collect();
         by_severity
             .sort_unstable_by_key(|finding| (finding.priority, finding.oldest, finding.newest));
@@ -291,7 +292,7 @@ impl StoredFindings {
             .collect();
         let alerts = history.alerts_at(&Vec::from_iter(positions))?;
 
-        // The query selects the alerts of one incident, so the result has at most one entry.
+        // The query covers a single incident, so there is at most one result.
         let visible = if has_scope {
             let (incidents, _) = history.incidents(query)?;
             incidents.into_values().next()
@@ -312,31 +313,31 @@ impl StoredFindings {
         self.counts.values().map(|finding| finding.alerts).sum()
     }
 
-    /// Says why the timeline is incomplete, if it is. The incident has `expected` alerts.
-    fn gap(&self, expected: u64) -> Option<String> {
+    /// Returns the reason that the timeline is incomplete, if any.
+    fn incomplete_reason(&self, expected_alerts: u64) -> Option<String> {
         let findings = self.counts.len();
         let stored = self.count_alerts();
 
         if self.missing.is_some() {
             self.missing.clone()
         } else if !self.is_complete {
-            Some("the search took too long".to_owned())
+            Some("the search timed out".to_owned())
         } else if findings > ENTRIES_MAX {
             Some(format!(
-                "these are the {ENTRIES_MAX} most severe of {findings} findings"
+                "only the {ENTRIES_MAX} most severe of {findings} findings are shown"
             ))
-        } else if stored < expected {
+        } else if stored < expected_alerts {
             Some(format!(
-                "the history has {stored} of its {expected} alerts: \
-                 the others are too new or too old"
+                "only {stored} of {expected_alerts} alerts are in the history; the rest are too \
+                 new or too old"
             ))
         } else {
             None
         }
     }
 
-    fn timeline(&self) -> Vec<Entry> {
-        let mut entries: Vec<Entry> = self
+    fn timeline(&self) -> Vec<TimelineEntry> {
+        let mut entries: Vec<TimelineEntry> = self
             .alerts
             .iter()
             .filter_map(|alert| self.entry(alert))
@@ -345,8 +346,8 @@ impl StoredFindings {
         entries
     }
 
-    /// Returns the entry of the timeline for an alert, if it is the first alert of its finding.
-    fn entry(&self, stored: &HistoryAlert) -> Option<Entry> {
+    /// Returns a timeline entry if `stored` is its finding's first alert.
+    fn entry(&self, stored: &HistoryAlert) -> Option<TimelineEntry> {
         let counts = self.counts.get(&stored.fingerprint)?;
         if counts.oldest != stored.cursor {
             return None;
@@ -356,7 +357,7 @@ impl StoredFindings {
             .alerts
             .iter()
             .find(|alert| alert.cursor == counts.newest);
-        Some(Entry {
+        Some(TimelineEntry {
             stored: stored.clone(),
             alert: parse(stored)?,
             counts: counts.clone(),
@@ -365,7 +366,7 @@ impl StoredFindings {
     }
 }
 
-/// Returns a stored alert with its processes.
+/// Parses a stored alert and attaches its processes.
 fn parse(stored: &HistoryAlert) -> Option<Alert> {
     Some(Alert {
         processes: stored.processes.clone(),

@@ -1,7 +1,7 @@
-//! Passes the response of a person to the agent of a host.
+//! Forwards manual response actions to agents.
 //!
-//! The cluster decides only whether the user may see the target: it must be among the running processes of
-//! the incident. Whether an action is permitted is the decision of the node.
+//! The cluster only checks that the target is visible to the user, meaning that it is one of the
+//! incident's running processes. The node decides whether the action is allowed.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,65 +15,64 @@ use tiercel_state::{Change, UserAction};
 use super::report::Report;
 use super::running;
 use crate::auth::Principal;
-use crate::resources::activity::{reason_for, refusal_of};
+use crate::resources::activity::{failure_reason, scope_error};
 use crate::resources::audit::apply_user_action;
 use crate::server::extract::{Json, Path};
 use crate::{Api, ApiError};
 
-/// How long the agent may take. It waits for its responder for half of this time.
+/// Agent request timeout. The agent waits half this long for its responder.
 const TIMEOUT: Duration = Duration::from_secs(12);
 
-/// Limits for the texts that a client sends. A reason must be short enough to fit into one entry of
-/// the audit log, together with the description of the target.
+/// Limits on client-supplied strings. The reason and the target description must fit in a single
+/// audit log entry.
 const REASON_BYTES_MAX: usize = 400;
 const ID_BYTES_MAX: usize = 64;
 
-/// Limit for the command lines that an agent returns.
+/// Maximum number of command lines accepted from an agent.
 const COMMANDS_MAX: usize = 10;
 
-/// Kills, pauses or isolates a running process of an incident, or collects evidence about it. A refusal of
-/// the node is a result, and no error.
+/// Kills, pauses, isolates or collects evidence from one of an incident's running processes. A
+/// rejection by the node is returned as a result, not an error.
 pub(crate) async fn respond(
     State(api): State<Arc<Api>>,
     principal: Principal,
     Path(incident): Path<String>,
-    Json(new): Json<rest::NewResponse>,
+    Json(body): Json<rest::NewResponse>,
 ) -> Result<Json<rest::ResponseResult>, ApiError> {
-    let action = new
-        .action
-        .as_str()
-        .parse::<Action>()
-        .map_err(|_| ApiError::parameter("action", "is unknown", Action::NAMES.join(", ")))?;
-    let target = new
-        .target
-        .as_str()
-        .parse::<Target>()
-        .map_err(|_| ApiError::parameter("target", "is unknown", Target::NAMES.join(", ")))?;
-    let (pid, started_boot_nanos) = running::parse_process_id(&new.process).ok_or_else(|| {
-        ApiError::parameter("process", "is no ID", "the `id` of a running process")
+    let action =
+        body.action.as_str().parse::<Action>().map_err(|_| {
+            ApiError::parameter("action", "unknown value", Action::NAMES.join(", "))
+        })?;
+    let target =
+        body.target.as_str().parse::<Target>().map_err(|_| {
+            ApiError::parameter("target", "unknown value", Target::NAMES.join(", "))
+        })?;
+    let (pid, started_boot_nanos) = running::parse_process_id(&body.process).ok_or_else(|| {
+        ApiError::parameter("process", "invalid ID", "use the `id` of a running process")
     })?;
-    let id = request_id(new.request_id)?;
-    if !new.preview && new.reason.trim().is_empty() {
+    let id = request_id(body.request_id)?;
+    if !body.preview && body.reason.trim().is_empty() {
         return Err(ApiError::parameter(
             "reason",
-            "is empty",
-            "why you take this action",
+            "must not be empty",
+            "explain why you are taking this action",
         ));
     }
 
-    let host = Host::ask(&api, &principal, &incident, &new.hostname, Some(pid)).await?;
-    let requester = host.requester(&principal, new.reason)?;
-    let is_wanted =
-        |it: &&v1::RunningProcess| it.pid == pid && it.started_boot_nanos == started_boot_nanos;
-    let Some(process) = host.running.processes.iter().find(is_wanted) else {
+    let host = Host::query(&api, &principal, &incident, &body.hostname, Some(pid)).await?;
+    let requester = host.requester(&principal, body.reason)?;
+    let is_target = |process: &&v1::RunningProcess| {
+        process.pid == pid && process.started_boot_nanos == started_boot_nanos
+    };
+    let Some(process) = host.running.processes.iter().find(is_target) else {
         return Ok(Json(rest::ResponseResult {
             result: rest::ResponseOutcome::Gone,
-            text: format!("process {pid} is not among the running processes of this incident"),
+            text: format!("process {pid} is not one of this incident's running processes"),
             ..rest::ResponseResult::default()
         }));
     };
 
-    if !new.preview {
+    if !body.preview {
         let object = format!("{target} of PID {pid} on {}, request {id}", host.name);
         let before = format!("incident {}: {}", host.incident, process.command_line);
         let change = Change::new(
@@ -97,35 +96,35 @@ pub(crate) async fn respond(
         pid,
         started_boot_nanos,
         requester: Some(requester),
-        is_preview: new.preview,
+        is_preview: body.preview,
     };
     host.send(&api, agent_request::Kind::Respond(request)).await
 }
 
-/// Ends a pause or an isolation of an incident's origin.
+/// Undoes a pause or isolate action that was taken against an incident's origin.
 pub(crate) async fn undo(
     State(api): State<Arc<Api>>,
     principal: Principal,
     Path(incident): Path<String>,
-    Json(new): Json<rest::UndoRequest>,
+    Json(body): Json<rest::UndoRequest>,
 ) -> Result<Json<rest::ResponseResult>, ApiError> {
-    let host = Host::ask(&api, &principal, &incident, &new.hostname, None).await?;
-    let requester = host.requester(&principal, new.reason)?;
+    let host = Host::query(&api, &principal, &incident, &body.hostname, None).await?;
+    let requester = host.requester(&principal, body.reason)?;
 
     let mut active = host
         .running
         .response
         .iter()
         .flat_map(|capabilities| &capabilities.active);
-    let Some(active) = active.find(|active| active.id == new.id) else {
+    let Some(active) = active.find(|active| active.id == body.id) else {
         return Ok(Json(rest::ResponseResult {
             result: rest::ResponseOutcome::Gone,
-            text: "that action is no longer active".to_owned(),
+            text: "the action is no longer active".to_owned(),
             ..rest::ResponseResult::default()
         }));
     };
 
-    let object = format!("request {} on {}", new.id, host.name);
+    let object = format!("request {} on {}", body.id, host.name);
     let before = format!(
         "incident {}: {} {}",
         host.incident,
@@ -136,25 +135,25 @@ pub(crate) async fn undo(
     apply_user_action(&api, &principal, UserAction::RecordOnce(change)).await?;
 
     let request = v1::Undo {
-        id: new.id,
+        id: body.id,
         requester: Some(requester),
     };
     host.send(&api, agent_request::Kind::Undo(request)).await
 }
 
-fn request_id(given: Option<String>) -> Result<String, ApiError> {
-    let id = given.unwrap_or_else(|| format!("{:016x}", rand::random::<u64>()));
-    let is_plain = id
+fn request_id(provided: Option<String>) -> Result<String, ApiError> {
+    let id = provided.unwrap_or_else(|| format!("{:016x}", rand::random::<u64>()));
+    let has_valid_characters = id
         .bytes()
         .all(|byte| byte.is_ascii_alphanumeric() || byte == b'-');
-    if !is_plain || !(1..=ID_BYTES_MAX).contains(&id.len()) {
-        let expected = format!("1 to {ID_BYTES_MAX} letters, digits and dashes");
-        return Err(ApiError::parameter("request_id", "is invalid", expected));
+    if !has_valid_characters || !(1..=ID_BYTES_MAX).contains(&id.len()) {
+        let hint = format!("expected 1 to {ID_BYTES_MAX} letters, digits and dashes");
+        return Err(ApiError::parameter("request_id", "invalid ID", hint));
     }
     Ok(id)
 }
 
-/// A host of an incident, with what the user may see of it now.
+/// One of an incident's hosts and the running processes that the user can see there.
 struct Host {
     name: String,
     incident: String,
@@ -163,40 +162,46 @@ struct Host {
 }
 
 impl Host {
-    /// Asks the agent `name` for the running processes of an incident. The agent's list is limited,
-    /// so `pid` can name a process that it must not leave out.
-    async fn ask(
+    /// Queries an agent for the incident's running processes. The list may be truncated, but
+    /// truncation never drops `pid`.
+    async fn query(
         api: &Api,
         principal: &Principal,
         incident: &str,
         name: &str,
         pid: Option<u32>,
     ) -> Result<Self, ApiError> {
-        if let Some(reason) = refusal_of(principal.scope()?.as_ref()) {
+        if let Some(reason) = scope_error(principal.scope()?.as_ref()) {
             return Err(ApiError::Forbidden {
-                message: format!("you cannot respond: {reason}"),
-                hint: "ask an admin for a scope that tests hostname, k8s.ns.name, k8s.pod.name or origin.*"
+                message: format!("you cannot take response actions: {reason}"),
+                hint: "ask an admin for a scope based on hostname, k8s.ns.name, k8s.pod.name or \
+                     origin.*"
                     .to_owned(),
             });
         }
 
         let report = Report::read(api, principal, incident).await?;
         let alerts = report.alerts(api).await?;
-        let of_host = alerts
+        let host_alerts = alerts
             .iter()
-            .filter(|it| it.is_of_journaled_process() && *it.sender.name == *name);
-        let of_host = Vec::from_iter(of_host);
-        if of_host.is_empty() {
+            .filter(|alert| alert.has_journaled_process() && *alert.sender.name == *name);
+        let host_alerts = Vec::from_iter(host_alerts);
+        if host_alerts.is_empty() {
             return Err(ApiError::parameter(
                 "hostname",
-                "has no alert in the incident",
-                "one of its agents",
+                "the incident has no alerts from this host",
+                "specify one of the incident's agents",
             ));
         }
 
-        let answer = running::ask(api, name, &of_host, pid).await;
-        let Some(agent_response::Kind::RunningProcesses(running)) = answer else {
-            return Err(no_answer(api, name, answer, "nothing was done; try again"));
+        let response = running::query_agent(api, name, &host_alerts, pid).await;
+        let Some(agent_response::Kind::RunningProcesses(running)) = response else {
+            return Err(agent_error(
+                api,
+                name,
+                response,
+                "no action was taken; try again",
+            ));
         };
         Ok(Self {
             name: name.to_owned(),
@@ -208,8 +213,8 @@ impl Host {
 
     fn requester(&self, principal: &Principal, reason: String) -> Result<v1::Requester, ApiError> {
         if reason.len() > REASON_BYTES_MAX {
-            let expected = format!("at most {REASON_BYTES_MAX} bytes");
-            return Err(ApiError::parameter("reason", "is too long", expected));
+            let hint = format!("use at most {REASON_BYTES_MAX} bytes");
+            return Err(ApiError::parameter("reason", "too long", hint));
         }
         Ok(v1::Requester {
             author: principal.author.to_string(),
@@ -218,13 +223,13 @@ impl Host {
         })
     }
 
-    /// Returns whether a command line, which may be shortened, is that of a listed process.
-    fn lists(&self, command: &str) -> bool {
-        let beginning = command.trim_end_matches('…');
+    /// Returns whether a possibly truncated command line belongs to a visible process.
+    fn is_visible_command(&self, command: &str) -> bool {
+        let prefix = command.trim_end_matches('…');
         self.running
             .processes
             .iter()
-            .any(|it| it.command_line.starts_with(beginning))
+            .any(|process| process.command_line.starts_with(prefix))
     }
 
     async fn send(
@@ -232,35 +237,43 @@ impl Host {
         api: &Api,
         request: agent_request::Kind,
     ) -> Result<Json<rest::ResponseResult>, ApiError> {
-        let mut answers = api
+        let mut responses = api
             .agents
-            .ask(vec![self.name.clone()], request, TIMEOUT)
+            .query(vec![self.name.clone()], request, TIMEOUT)
             .await;
-        let answer = answers.remove(&self.name);
-        let Some(agent_response::Kind::ResponseResult(mut decided)) = answer else {
-            let hint = "the log of the incident shows whether the node has acted";
-            return Err(no_answer(api, &self.name, answer, hint));
+        let response = responses.remove(&self.name);
+        let Some(agent_response::Kind::ResponseResult(mut result)) = response else {
+            let hint = "check the incident log to see whether the node took action";
+            return Err(agent_error(api, &self.name, response, hint));
         };
 
-        // The target can have descendant processes that belong to other origins. A user with a
-        // scope does not get their command lines, and sees them only in the number of processes.
-        decided.commands.truncate(COMMANDS_MAX);
-        decided
+        // The target's descendants can belong to other origins. For scoped users, hide their
+        // command lines but still include them in the process count.
+        result.commands.truncate(COMMANDS_MAX);
+        result
             .commands
-            .retain(|command| !self.has_scope || self.lists(command));
+            .retain(|command| !self.has_scope || self.is_visible_command(command));
         Ok(Json(rest::ResponseResult {
-            result: running::name_of::<Outcome>(decided.outcome).into(),
-            text: decided.text,
-            commands: decided.commands,
-            processes: decided.processes,
-            warning: Some(decided.warning).filter(|it| !it.is_empty()),
+            result: running::name_of::<Outcome>(result.outcome).into(),
+            text: result.text,
+            commands: result.commands,
+            processes: result.processes,
+            warning: Some(result.warning).filter(|warning| !warning.is_empty()),
         }))
     }
 }
 
-fn no_answer(api: &Api, host: &str, answer: Option<agent_response::Kind>, hint: &str) -> ApiError {
+fn agent_error(
+    api: &Api,
+    host: &str,
+    response: Option<agent_response::Kind>,
+    hint: &str,
+) -> ApiError {
     ApiError::Rejected {
-        message: format!("{host} has no result: {}", reason_for(api, host, answer)),
+        message: format!(
+            "no result from {host}: {}",
+            failure_reason(api, host, response)
+        ),
         hint: hint.to_owned(),
     }
 }

@@ -1,4 +1,4 @@
-//! Asks the agents of an incident which processes of its origin still run.
+//! Queries agents for processes from an incident's origin that are still running.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -10,42 +10,39 @@ use tiercel_proto::v1::{self, OriginFields, agent_request, agent_response};
 use tiercel_rest as rest;
 use tiercel_state::{SenderKind, rfc3339};
 
-use super::commands::Alerted;
+use super::commands::IncidentAlert;
 use crate::auth::Principal;
-use crate::resources::activity::{reason_for, refusal_of, time_text};
+use crate::resources::activity::{failure_reason, format_time, scope_error};
 use crate::{Api, ApiError};
 
-/// How long the agents may take. A person waits for this before resolving an incident.
+/// Agent request timeout. Users wait for this check before resolving an incident.
 const TIMEOUT: Duration = Duration::from_secs(4);
 
-/// Limit for the processes of one host.
+/// Maximum number of processes listed per host.
 const PROCESSES_MAX: usize = 100;
 
-/// Returns the running processes on the hosts of these alerts.
+/// Returns the running processes on the hosts that sent these alerts.
 pub(super) async fn find(
     api: &Api,
     principal: &Principal,
-    alerts: &[Alerted],
+    alerts: &[IncidentAlert],
 ) -> Result<rest::RunningProcesses, ApiError> {
-    let refusal = refusal_of(principal.scope()?.as_ref());
+    let denial_reason = scope_error(principal.scope()?.as_ref());
     let mut missing = BTreeMap::new();
-    let mut by_agent: BTreeMap<&str, Vec<&Alerted>> = BTreeMap::new();
-    for alerted in alerts {
-        let hostname = alerted.alert.hostname.to_string();
-        if alerted.sender.kind == SenderKind::HttpInput {
+    let mut by_agent: BTreeMap<&str, Vec<&IncidentAlert>> = BTreeMap::new();
+    for item in alerts {
+        let hostname = item.alert.hostname.to_string();
+        if item.sender.kind == SenderKind::HttpInput {
             missing.insert(
                 hostname,
-                "its alerts come from Falco, which cannot be asked".to_owned(),
+                "its alerts come from Falco, which cannot be queried".to_owned(),
             );
-        } else if !alerted.is_of_journaled_process() {
+        } else if !item.has_journaled_process() {
             // The alert is about an audit event, or about Tiercel itself.
-        } else if let Some(reason) = &refusal {
+        } else if let Some(reason) = &denial_reason {
             missing.insert(hostname, reason.clone());
         } else {
-            by_agent
-                .entry(&alerted.sender.name)
-                .or_default()
-                .push(alerted);
+            by_agent.entry(&item.sender.name).or_default().push(item);
         }
     }
 
@@ -53,27 +50,27 @@ pub(super) async fn find(
         checked_at: rfc3339(api.view.now()),
         ..rest::RunningProcesses::default()
     };
-    let answers = join_all(
+    let responses = join_all(
         by_agent
             .iter()
-            .map(|(agent, alerts)| ask(api, agent, alerts, None)),
+            .map(|(agent, alerts)| query_agent(api, agent, alerts, None)),
     )
     .await;
-    for ((agent, alerts), answer) in by_agent.iter().zip(answers) {
-        let Some(agent_response::Kind::RunningProcesses(answer)) = answer else {
-            missing.insert((*agent).to_owned(), reason_for(api, agent, answer));
+    for ((agent, alerts), response) in by_agent.iter().zip(responses) {
+        let Some(agent_response::Kind::RunningProcesses(list)) = response else {
+            missing.insert((*agent).to_owned(), failure_reason(api, agent, response));
             continue;
         };
 
-        let listed = answer.processes.into_iter().take(PROCESSES_MAX);
+        let listed = list.processes.into_iter().take(PROCESSES_MAX);
         running.hosts_checked += 1;
         running
             .response
-            .push(describe_capabilities(api, agent, answer.response));
-        running.total += u64::from(answer.total).max(listed.len() as u64);
+            .push(describe_capabilities(api, agent, list.response));
+        running.total += u64::from(list.total).max(listed.len() as u64);
         running
             .processes
-            .extend(listed.map(|it| describe(it, agent, alerts)));
+            .extend(listed.map(|process| describe(process, agent, alerts)));
     }
 
     running.processes.sort_by_key(|process| !process.alerted);
@@ -84,46 +81,51 @@ pub(super) async fn find(
     Ok(running)
 }
 
-/// Asks one agent for the running processes in the origins of these alerts. The answer begins with
-/// the process whose PID is `first`. Without `first`, it begins with the processes of the alerts.
-pub(super) async fn ask(
+/// Queries one agent for running processes that share an origin with these alerts. The response
+/// starts with `preferred_pid` if given, or with the alerting processes otherwise.
+pub(super) async fn query_agent(
     api: &Api,
     agent: &str,
-    alerts: &[&Alerted],
-    first: Option<u32>,
+    alerts: &[&IncidentAlert],
+    preferred_pid: Option<u32>,
 ) -> Option<agent_response::Kind> {
-    // The request can name several origins: the pods of a workload share one incident, but each pod
-    // has its own origin fields.
-    let mut wanted = v1::ListProcesses::default();
-    for Alerted { alert, .. } in alerts {
-        let origin = OriginFields::of(alert);
-        if !wanted.origins.contains(&origin) {
-            wanted.origins.push(origin);
+    // There can be multiple origins: a workload's pods share an incident, but each has its own
+    // origin fields.
+    let mut query = v1::ListProcesses::default();
+    for IncidentAlert { alert, .. } in alerts {
+        let origin = OriginFields::from_alert(alert);
+        if !query.origins.contains(&origin) {
+            query.origins.push(origin);
         }
-        wanted.preferred_pids.push(alert.processes[0].pid);
+        query.preferred_pids.push(alert.processes[0].pid);
     }
 
-    if let Some(pid) = first {
-        wanted.preferred_pids = vec![pid];
+    if let Some(pid) = preferred_pid {
+        query.preferred_pids = vec![pid];
     }
 
-    let request = agent_request::Kind::ListProcesses(wanted);
-    let mut answers = api
+    let request = agent_request::Kind::ListProcesses(query);
+    let mut responses = api
         .agents
-        .ask(vec![agent.to_owned()], request, TIMEOUT)
+        .query(vec![agent.to_owned()], request, TIMEOUT)
         .await;
-    answers.remove(agent)
+    responses.remove(agent)
 }
 
-fn describe(process: v1::RunningProcess, agent: &str, alerts: &[&Alerted]) -> rest::RunningProcess {
+fn describe(
+    process: v1::RunningProcess,
+    agent: &str,
+    alerts: &[&IncidentAlert],
+) -> rest::RunningProcess {
     let started_at = Timestamp(process.started_unix_millis.saturating_mul(1_000_000));
-    let mut causes = alerts.iter().map(|it| &it.alert.processes[0]);
+    let mut alerting_processes = alerts.iter().map(|item| &item.alert.processes[0]);
 
     rest::RunningProcess {
         hostname: agent.to_owned(),
         pid: process.pid,
-        started_at: time_text(started_at.0 / 1_000),
-        alerted: causes.any(|it| it.pid == process.pid && it.started_near(started_at)),
+        started_at: format_time(started_at.0 / 1_000),
+        alerted: alerting_processes
+            .any(|alerting| alerting.pid == process.pid && alerting.started_near(started_at)),
         user: process.user,
         command: process.command_line,
         sockets: process.sockets,
@@ -142,7 +144,7 @@ pub(super) fn name_of<T: TryFrom<i32> + Into<&'static str>>(number: i32) -> &'st
     T::try_from(number).map_or("unknown", Into::into)
 }
 
-/// Returns the PID and the start time in the ID of a running process.
+/// Parses a running process's `id` field into its PID and start time.
 pub(super) fn parse_process_id(id: &str) -> Option<(u32, u64)> {
     let (pid, started_boot_nanos) = id.split_once('-')?;
     pid.parse().ok().zip(started_boot_nanos.parse().ok())
@@ -165,7 +167,7 @@ fn describe_capabilities(
             action: name_of::<Action>(active.action).into(),
             target: active.target_description,
             requester: active.requester,
-            expires_at: time_text(
+            expires_at: format_time(
                 now_micros.saturating_add(active.remaining_seconds.saturating_mul(1_000_000)),
             ),
         });
@@ -178,8 +180,8 @@ fn describe_capabilities(
             .flat_map(Action::try_from)
             .map(|action| action.name().into())
             .collect(),
-        dry_run: Some(capabilities.dry_run).filter(|it| !it.is_empty()),
-        error: Some(capabilities.error).filter(|it| !it.is_empty()),
+        dry_run: Some(capabilities.dry_run).filter(|reason| !reason.is_empty()),
+        error: Some(capabilities.error).filter(|error| !error.is_empty()),
         active: active.collect(),
     }
 }

@@ -1,5 +1,5 @@
-//! Finds the silenced alerts that belong in an incident's timeline. They aren't part of any incident,
-//! but an intruder's first steps often look like the routine work that was silenced.
+//! Finds the silenced alerts that belong in an incident's timeline. They aren't part of any
+//! incident, but an attacker's first steps often look like the routine work that was silenced.
 
 use tiercel_alert::Alert;
 use tiercel_detection::search::SearchCondition;
@@ -23,7 +23,8 @@ pub(super) fn search(
     let Some(matchers) = origin_silences::same_origin(&incident.origin, example) else {
         return Ok(None);
     };
-    let is_silenced = SearchCondition::parse("outcome = silenced").expect("the condition is valid");
+    let is_silenced =
+        SearchCondition::parse("outcome = silenced").expect("condition should be valid");
     filter.conditions.push(is_silenced);
     filter.conditions.extend(query::conditions(&matchers)?);
 

@@ -1,10 +1,10 @@
-//! Operations on the cluster.
+//! Cluster management operations.
 
 use futures::future::BoxFuture;
 use tiercel_raft::{Cluster, HealthReport, Operation, OperationError, Outcome};
 use tiercel_state::{Author, UnixMillis};
 
-/// Operations on the cluster.
+/// The cluster management operations available to handlers.
 pub trait Operations: Send + Sync + 'static {
     /// Runs an operation on the leader.
     fn operate(
@@ -13,19 +13,19 @@ pub trait Operations: Send + Sync + 'static {
         operation: Operation,
     ) -> BoxFuture<'_, Result<Outcome, OperationError>>;
 
-    /// Writes a snapshot on this node; returns its last log entry.
+    /// Writes a snapshot on this member and returns its last log index.
     fn snapshot(&self) -> BoxFuture<'_, Result<u64, OperationError>>;
 
-    /// Returns a backup of the state that this node has applied.
+    /// Returns a backup of this member's applied state.
     fn backup(&self) -> BoxFuture<'_, Result<Vec<u8>, OperationError>>;
 
     /// Queries the health of all members.
     fn check_health(&self) -> BoxFuture<'_, HealthReport>;
 
-    /// Probes the members, and returns what the wall clocks of a majority show.
+    /// Probes the members and returns the wall-clock time according to a majority of them.
     fn measure_wall_time(&self) -> BoxFuture<'_, UnixMillis>;
 
-    /// Waits until this node has applied everything that is committed now.
+    /// Waits until this member has applied everything committed so far.
     fn catch_up(&self) -> BoxFuture<'_, Result<(), OperationError>>;
 }
 

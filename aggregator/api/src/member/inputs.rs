@@ -1,7 +1,7 @@
-//! Requests to the HTTP input of this node, and why alerts were rejected.
+//! Request and rejection statistics for this member's HTTP input.
 //!
-//! Falco does not read the response, so this is the only place where an operator learns of a lost
-//! alert.
+//! Falco ignores the HTTP response, so this is the only way for an operator to find out that an
+//! alert was lost.
 
 use std::collections::VecDeque;
 
@@ -10,10 +10,10 @@ use parking_lot::Mutex;
 use tiercel_alert::Text;
 use tiercel_state::UnixMillis;
 
-/// Limit for the rejections that are kept. Older ones are in the log.
+/// Number of recent rejections to keep in memory. Older ones appear only in the log.
 const REJECTIONS_MAX: usize = 20;
 
-/// Counts the requests to the HTTP input since this process has started.
+/// HTTP input statistics since process startup.
 #[derive(Debug)]
 pub struct InputStats {
     accepted: Counter,
@@ -21,7 +21,7 @@ pub struct InputStats {
     corrected_alerts: Counter,
     /// Indexed by [`RejectionReason`].
     rejected_alerts: [Counter; RejectionReason::ALL.len()],
-    /// The latest rejections, newest first, each with its time and the address of its sender.
+    /// Recent rejections with their timestamps and sender addresses, newest first.
     latest: Mutex<VecDeque<(UnixMillis, Text, Rejection)>>,
 }
 
@@ -53,24 +53,24 @@ impl RejectionReason {
         Self::NotStored,
     ];
 
-    /// Returns the name in logs, metrics and the REST API.
+    /// Returns the name used in logs, metrics and the REST API.
     pub fn name(self) -> &'static str {
         self.into()
     }
 }
 
-/// A rejected alert, or several alerts of one request that were rejected together.
+/// One or more alerts from the same request that were rejected together.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Rejection {
-    /// Why it was rejected.
+    /// Why the alerts were rejected.
     pub reason: RejectionReason,
     /// Describes the error.
     pub message: String,
-    /// Name of the rule, if known.
+    /// The rule name, if known.
     pub rule: String,
-    /// Name of the node, if known.
+    /// The node's hostname, if known.
     pub hostname: String,
-    /// Number of alerts, as far as known.
+    /// A best-effort count of the rejected alerts.
     pub alerts: u64,
 }
 
@@ -79,7 +79,7 @@ impl Default for InputStats {
     fn default() -> Self {
         let requests = |status: &'static str| {
             counter!(
-                description: "Requests to the HTTP input of this member.",
+                description: "Requests to this member's HTTP input.",
                 "falcosecurity_falcosidekick_inputs_total",
                 "source" => "requests",
                 "status" => status,
@@ -89,12 +89,14 @@ impl Default for InputStats {
             accepted: requests("accepted"),
             rejected: requests("rejected"),
             corrected_alerts: counter!(
-                description: "Alerts from the HTTP input of this member with values that were not valid JSON.",
+                description: "Alerts received by this member's HTTP input that contained invalid JSON \
+                     values.",
                 "tiercel_aggregator_http_input_alerts_corrected_total",
             ),
             rejected_alerts: RejectionReason::ALL.map(|reason| {
                 counter!(
-                    description: "Alerts that the HTTP input of this member rejected, by reason. Falco does not send them again.",
+                    description: "Alerts rejected by this member's HTTP input, by reason. Falco does not \
+                         retry them.",
                     "tiercel_aggregator_http_input_alerts_rejected_total",
                     "reason" => reason.name(),
                 )
@@ -105,14 +107,14 @@ impl Default for InputStats {
 }
 
 impl InputStats {
-    /// Counts a request. It is accepted if all its alerts were stored.
+    /// Counts a request. A request is accepted if all of its alerts were stored.
     pub fn count_request(&self, is_accepted: bool) {
-        let count = if is_accepted {
+        let request_counter = if is_accepted {
             &self.accepted
         } else {
             &self.rejected
         };
-        count.increment(1);
+        request_counter.increment(1);
     }
 
     /// Counts a rejection and keeps it for the REST API.
@@ -124,12 +126,12 @@ impl InputStats {
         latest.push_front((at, sender.clone(), rejection));
     }
 
-    /// Counts an alert with values that were not valid JSON.
+    /// Counts an alert that contained invalid JSON values.
     pub fn count_corrected(&self) {
         self.corrected_alerts.increment(1);
     }
 
-    /// The latest rejections with their time and sender, newest first.
+    /// Returns recent rejections with their timestamps and senders, newest first.
     pub fn latest_rejections(&self) -> Vec<(UnixMillis, Text, Rejection)> {
         self.latest.lock().iter().cloned().collect()
     }

@@ -1,4 +1,4 @@
-//! Asks Kubernetes on which node a pod runs, and whether a node still exists.
+//! Queries Kubernetes to find out which node a pod runs on and whether a node still exists.
 
 use anyhow::ensure;
 use serde::Deserialize;
@@ -7,24 +7,24 @@ use tiercel_aggregator_config::KubernetesSettings;
 use tiercel_http_client::{HttpClient, StatusCode, read_text};
 use tiercel_state::UnixMillis;
 
-/// The audience of the agents' tokens. The API server accepts no such token for its own requests, so
-/// an aggregator cannot use one to act as an agent.
+/// The audience of agent tokens. The API server doesn't accept this audience for its own API, so an
+/// aggregator can't use a token to impersonate an agent.
 const AUDIENCE: &str = "tiercel";
 
-/// The key in a TokenReview with the node of the token's pod, since Kubernetes 1.30.
+/// The TokenReview key that holds the pod's node name. Available since Kubernetes 1.30.
 const NODE_NAME_KEY: &str = "authentication.kubernetes.io/node-name";
 
-/// The taints with which Cluster Autoscaler and Karpenter mark a node that they are about to remove.
-/// A kubelet cannot change the taints of its node.
+/// The taints that Cluster Autoscaler and Karpenter apply to a node before removing it. A kubelet
+/// can't change its own node's taints.
 const REMOVAL_TAINTS: [&str; 2] = ["ToBeDeletedByClusterAutoscaler", "karpenter.sh/disrupted"];
 
-/// The API server of the cluster in `agent_ca.kubernetes`.
+/// A client for the API server configured in `agent_ca.kubernetes`.
 #[derive(Debug)]
 pub struct Kubernetes {
     settings: KubernetesSettings,
 }
 
-/// What is needed of a Node object.
+/// The subset of a Node object that we need.
 #[derive(Debug, Deserialize)]
 struct Node {
     metadata: Metadata,
@@ -55,11 +55,11 @@ impl Kubernetes {
         Self { settings }
     }
 
-    /// Returns the node on which the pod with this token runs, or `None` if the token is not a valid
-    /// one of the agents' service account. Fails if Kubernetes cannot tell.
-    pub(crate) async fn node_of_token(&self, token: &str) -> anyhow::Result<Option<String>> {
+    /// Returns the node that runs the token's pod, or `None` if the token isn't valid for the
+    /// agents' service account. Fails if the token review can't be completed.
+    pub(crate) async fn node_for_token(&self, token: &str) -> anyhow::Result<Option<String>> {
         let client = self.client()?;
-        let url = client.url_below("apis/authentication.k8s.io/v1/tokenreviews");
+        let url = client.endpoint_url("apis/authentication.k8s.io/v1/tokenreviews");
         let review = json!({
             "apiVersion": "authentication.k8s.io/v1",
             "kind": "TokenReview",
@@ -68,8 +68,8 @@ impl Kubernetes {
         let response = client.send(client.post_to(url).json(&review)).await?;
         let review: Value = serde_json::from_str(&read_text(response).await?)?;
 
-        // The audience in the response is checked too. An authenticator of Kubernetes that does not
-        // support audiences can accept the token without confirming the requested audience.
+        // Check the audience in the response too. A Kubernetes authenticator that isn't
+        // audience-aware can accept the token without validating the audience.
         let status = &review["status"];
         let is_agent = status["authenticated"] == true
             && status["audiences"] == json!([AUDIENCE])
@@ -78,7 +78,7 @@ impl Kubernetes {
             return Ok(None);
         }
 
-        // A token that is not bound to a pod names no node, and proves nothing.
+        // A token that isn't bound to a pod has no node name, so it can't identify a node.
         let node = status["user"]["extra"][NODE_NAME_KEY][0].as_str();
         Ok(node.map(str::to_owned))
     }
@@ -102,9 +102,9 @@ impl Kubernetes {
     }
 
     async fn node(&self, name: &str) -> anyhow::Result<Option<Node>> {
-        ensure!(!name.contains('/'), "invalid name of a node");
+        ensure!(!name.contains('/'), "invalid node name");
         let client = self.client()?;
-        let url = client.url_below(&format!("api/v1/nodes/{name}"));
+        let url = client.endpoint_url(&format!("api/v1/nodes/{name}"));
 
         match client.send(client.get(url)).await {
             Ok(response) => Ok(Some(serde_json::from_str(&read_text(response).await?)?)),
@@ -113,7 +113,7 @@ impl Kubernetes {
         }
     }
 
-    /// Requests are rare, so each gets a client with the current files.
+    /// Requests are rare, so build a new client each time to pick up file changes.
     fn client(&self) -> anyhow::Result<HttpClient> {
         Ok(self.settings.api_server.client(&[])?)
     }

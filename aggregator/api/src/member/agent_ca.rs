@@ -1,4 +1,4 @@
-//! Issues certificates to agents: when a host joins, and again before they expire.
+//! Issues and renews agent certificates.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -15,22 +15,22 @@ use tiercel_tls::{HandshakeError, Reloading, Role, verify_issued};
 
 use super::kubernetes::Kubernetes;
 
-/// Agents renew their certificate when 6 days are left, and also within the grace period after it has
-/// expired.
+/// Agents renew their certificate 6 days before it expires. An expired certificate can still be
+/// renewed during the grace period.
 const CERTIFICATE_DAYS: u32 = 7;
 
-/// The CA in `agent_ca`. It follows changes of its files.
+/// The CA configured in `agent_ca`. It is reloaded when its files change.
 #[derive(Debug)]
 pub struct AgentCa {
     ca: Reloading<Ca, AgentCaError>,
     files: KeyPairFiles,
-    /// CA certificates that agents verify aggregators with. They can change while the node runs.
+    /// The CA certificates that agents use to verify aggregators. The file can change at run time.
     ca_file: PathBuf,
     renewal_grace: Duration,
     kubernetes: Option<Kubernetes>,
 }
 
-/// Why no certificate is issued.
+/// An error issuing a certificate.
 #[derive(Debug, thiserror::Error)]
 pub enum IssueError {
     /// The name or the signing request is invalid.
@@ -47,7 +47,7 @@ pub enum AgentCaError {
     #[error(transparent)]
     Certs(#[from] CertsError),
     #[error(
-        "trust domain of {} is {found}, but that of this node is {expected}",
+        "{} has trust domain {found}, but this member's trust domain is {expected}",
         certificate.display()
     )]
     TrustDomain {
@@ -55,8 +55,8 @@ pub enum AgentCaError {
         found: String,
         expected: String,
     },
-    /// The members would reject the certificates that the CA issues.
-    #[error("the CA in {} rejects what {} issues: {error}", ca_file.display(), certificate.display())]
+    /// Members would reject certificates issued by this CA.
+    #[error("the CA in {} does not trust certificates issued by {}: {error}", ca_file.display(), certificate.display())]
     Untrusted {
         ca_file: PathBuf,
         certificate: PathBuf,
@@ -64,20 +64,20 @@ pub enum AgentCaError {
     },
 }
 
-/// The times that decide the validity of a certificate.
+/// The timestamps that determine a certificate's validity period.
 #[derive(Debug, Clone, Copy)]
 pub struct IssueTimes {
-    /// The cluster's time, by which revocations are dated.
+    /// Cluster time, which is used to timestamp revocations.
     pub cluster: UnixMillis,
-    /// The time by the wall clocks of the members, by which certificates are checked.
+    /// The members' wall-clock time, which is used to verify certificates.
     pub wall: UnixMillis,
-    /// When the name was last revoked or removed. The validity begins after that.
-    pub barred_at: Option<UnixMillis>,
+    /// When the agent was last revoked or removed. The validity period must start later.
+    pub invalidated_at: Option<UnixMillis>,
 }
 
 impl IssueTimes {
     /// Returns when an agent was last revoked or removed.
-    pub fn barred_at(state: &tiercel_state::State, agent: &str) -> Option<UnixMillis> {
+    pub fn invalidated_at(state: &tiercel_state::State, agent: &str) -> Option<UnixMillis> {
         let revocation = state.revocations().get(Role::Agent, agent);
         let revoked_at = revocation.map(|revocation| revocation.at);
         revoked_at.max(state.agents().removed_at(agent))
@@ -85,25 +85,28 @@ impl IssueTimes {
 
     fn validity(self) -> Validity {
         let mut validity =
-            Validity::days_by_both(self.cluster.into(), self.wall.into(), CERTIFICATE_DAYS);
+            Validity::days_on_both_clocks(self.cluster.into(), self.wall.into(), CERTIFICATE_DAYS);
 
-        // An agent discards a certificate that is not valid yet by its own clock, which may be slow.
+        // Backdate the certificate, or an agent with a slow clock would discard it as not yet
+        // valid.
         validity.not_before -= Duration::from_hours(24);
 
-        // The validity must begin after the last revocation or removal. The times in a certificate
-        // are whole seconds, so `barred_at` is rounded up to the next second.
-        let next_second = self.barred_at.map_or(0, |at| (at.0 / 1_000 + 1) * 1_000);
+        // The validity period must start after the last revocation or removal. Certificate
+        // timestamps have one-second resolution, so round up.
+        let next_second = self
+            .invalidated_at
+            .map_or(0, |at| (at.0 / 1_000 + 1) * 1_000);
         validity.not_before = validity.not_before.max(UnixMillis(next_second).into());
         validity
     }
 }
 
 impl AgentCa {
-    /// What helps an agent whose certificate is not renewed.
+    /// The hint for an agent whose certificate can't be renewed.
     pub const JOIN_HINT: &str =
         "run `tiercelctl agents token create`, and then `tiercel-agent join` on the node";
 
-    /// The files are read when they are needed; [`Self::health`] says whether they can be used.
+    /// Creates the CA. Its files are loaded lazily; use [`Self::health`] to check them.
     pub fn new(settings: &AgentCaSettings, ca_file: PathBuf, trust_domain: &str) -> Self {
         let files = settings.files.clone();
         let trust_domain = trust_domain.to_owned();
@@ -118,18 +121,18 @@ impl AgentCa {
         }
     }
 
-    /// How long after its expiration a certificate is still renewed.
+    /// How long after expiration a certificate can still be renewed.
     pub fn renewal_grace(&self) -> Duration {
         self.renewal_grace
     }
 
-    /// The Kubernetes cluster whose nodes may join, if there is one.
+    /// The Kubernetes cluster whose nodes are allowed to enroll, if any.
     pub fn kubernetes(&self) -> Option<&Kubernetes> {
         self.kubernetes.as_ref()
     }
 
-    /// Issues a certificate, and returns it followed by the certificate of the CA. Fails rather than
-    /// issuing one that the members would reject.
+    /// Issues a certificate and returns it with the CA certificate appended. Fails if members would
+    /// reject the certificate.
     pub fn issue(
         &self,
         agent: &str,
@@ -140,16 +143,18 @@ impl AgentCa {
         Ok(ca.sign(&request(agent, times.validity()), signing_request)?)
     }
 
-    /// Returns the state of the component `agent_ca`, and its reason.
+    /// Returns the state of the `agent_ca` component and the reason for it.
     pub fn health(&self) -> (State, String) {
         if let Err(error) = self.verified_ca() {
-            let reason = format!("no agent can join or renew its certificate here: {error}");
+            let reason = format!(
+                "agents cannot enroll or renew their certificates through this member: {error}"
+            );
             return (State::Failed, reason);
         }
         if let Some(error) = self.ca.error() {
             return (
                 State::Degraded,
-                format!("the previous files stay in use: {error}"),
+                format!("still using the previous files: {error}"),
             );
         }
 
@@ -158,7 +163,7 @@ impl AgentCa {
             SystemTime::now() + Duration::from_hours(24 * EXPIRY_WARNING_DAYS.unsigned_abs());
         if inspect(path).is_ok_and(|certificate| certificate.not_after < soon) {
             let reason = format!(
-                "{} expires within {EXPIRY_WARNING_DAYS} days: replace the CA",
+                "{} expires within {EXPIRY_WARNING_DAYS} days; replace the CA",
                 path.display()
             );
             return (State::Degraded, reason);
@@ -172,11 +177,11 @@ impl AgentCa {
         Ok(ca)
     }
 
-    /// Issues a sample certificate, and checks it as the members would.
+    /// Issues a sample certificate and verifies it the way a member would.
     fn verify(&self, ca: &Ca) -> Result<(), AgentCaError> {
         let validity = Validity::days(SystemTime::now(), 1);
         let sample = SigningRequest::create()
-            .and_then(|signing| ca.sign(&request("sample", validity), &signing.request_pem))?;
+            .and_then(|csr| ca.sign(&request("sample", validity), &csr.request_pem))?;
 
         verify_issued(&sample, &self.trusted_ca()?).map_err(|error| AgentCaError::Untrusted {
             ca_file: self.ca_file.clone(),
@@ -185,7 +190,7 @@ impl AgentCa {
         })
     }
 
-    /// Returns the CA certificates that the members trust, in PEM.
+    /// Returns the PEM-encoded CA certificates that members trust.
     pub fn trusted_ca(&self) -> Result<String, CertsError> {
         ca_certificates(&self.ca_file)
     }

@@ -1,4 +1,4 @@
-//! What the API needs from the node that runs it.
+//! The API's interface to the member that it runs on.
 
 pub(crate) mod agent_ca;
 pub(crate) mod agents;

@@ -6,13 +6,13 @@ use std::time::Duration;
 use futures::future::BoxFuture;
 use tiercel_proto::v1::{agent_request, agent_response};
 
-/// Asks agents, whichever member they are connected to.
+/// Queries agents, regardless of which member they are connected to.
 pub trait QueryAgents: Send + Sync + 'static {
-    /// Sends a request to the agents with these names, and returns at most a second after the timeout.
+    /// Sends a request to the named agents. Returns no later than one second after `timeout`.
     ///
-    /// The result lacks the agents that are not connected to a member that responds. Any answer can be
-    /// of the wrong kind or untrue, because the node of an agent may be compromised.
-    fn ask(
+    /// The result omits agents that aren't connected to a reachable member. An agent's node may be
+    /// compromised, so any response could be forged or have the wrong type.
+    fn query(
         &self,
         agents: Vec<String>,
         request: agent_request::Kind,

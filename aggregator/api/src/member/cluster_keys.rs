@@ -1,4 +1,4 @@
-//! The keys that a member hands to a new member, so that nobody has to copy files.
+//! The keys handed out to joining members, so that operators don't have to copy files.
 
 use std::fs;
 use std::path::Path;
@@ -9,7 +9,8 @@ use tiercel_certs::{KeyPairFiles, token_with_ca};
 use tiercel_rest as rest;
 use tiercel_state::JoiningMember;
 
-/// The files of both CAs. They are read for each new member, because they can be replaced.
+/// The certificate and key files for both CAs. They can be replaced at run time, so they are reread
+/// for each new member.
 #[derive(Debug)]
 pub struct ClusterKeys {
     ca: KeyPairFiles,
@@ -18,7 +19,7 @@ pub struct ClusterKeys {
 
 impl ClusterKeys {
     /// Returns `None` unless the member has both `tls.ca_key_file` and `agent_ca`.
-    pub fn of(config: &Config) -> Option<Self> {
+    pub fn from_config(config: &Config) -> Option<Self> {
         Some(Self {
             ca: KeyPairFiles {
                 certificate: config.tls.ca.clone(),
@@ -28,13 +29,13 @@ impl ClusterKeys {
         })
     }
 
-    /// Appends the CA certificates to a join token. A new host verifies the member with them before
-    /// it sends the token.
+    /// Appends the CA certificates to a join token, so that a new host can verify the member before
+    /// sending the token.
     pub(crate) fn complete_token(&self, token: &str) -> anyhow::Result<String> {
         Ok(token_with_ca(token, &self.ca.certificate)?)
     }
 
-    /// Returns the keys for the member that has been registered with this name and these addresses.
+    /// Returns the keys for a joining member, along with its registered name and addresses.
     pub(crate) fn read_for(&self, member: &JoiningMember) -> anyhow::Result<rest::MemberKeys> {
         Ok(rest::MemberKeys {
             name: member.name.to_string(),

@@ -1,4 +1,4 @@
-//! The cluster, as the API and the metrics read it.
+//! The view of the cluster used by the API and metrics.
 
 use std::collections::BTreeMap;
 
@@ -10,32 +10,34 @@ use tiercel_state::{
     SilenceState, State, StoredAlert, UnixMillis, UserAction, UserActionError,
 };
 
-/// The cluster from the view of one node. Reads are local and never wait for other members.
+/// One member's view of the cluster. Reads are local and never wait for other members.
 pub trait ClusterView: Send + Sync + 'static {
-    /// Returns the status of this node and its cluster.
+    /// Returns the status of this member and its cluster.
     fn status(&self) -> ClusterStatus;
 
     /// Returns the replicated counters as of the last applied entry.
     fn replicated_counters(&self) -> ReplicatedCounters;
 
-    /// Returns the health of this node: its disk, certificate and peers.
+    /// Returns the health of this member's disk, certificate and peers.
     fn health(&self) -> Health;
 
-    /// Returns the reason if this node is quarantined. Called for each request.
+    /// Returns why this member is quarantined, or `None` if it isn't. Called on every request.
     fn quarantine_reason(&self) -> Option<String>;
 
-    /// Returns the cluster's time, for commands and comparisons. Must not be called within
-    /// [`Self::read`].
+    /// Returns the cluster time, for use in commands and comparisons. Must not be called from
+    /// within [`Self::read`].
     fn now(&self) -> UnixMillis;
 
-    /// Returns the time that the wall clocks of a majority of the members show, even if the
-    /// cluster's time differs from it.
+    /// Returns the wall-clock time according to a majority of members, which may differ from
+    /// cluster time.
     fn wall_time(&self) -> UnixMillis;
 
-    /// Reads the replicated state. No entry is applied meanwhile, so `read_state` must be fast.
+    /// Reads the replicated state. This blocks log entries from being applied, so `read_state` must
+    /// be fast.
     fn read(&self, read_state: &mut dyn FnMut(&State));
 
-    /// Commits an action of a user.
+    /// Commits a user action. The outer result reports whether it was committed, and the inner
+    /// result whether the state machine accepted it.
     fn apply_user_action(
         &self,
         author: Author,
@@ -51,39 +53,39 @@ pub struct ReplicatedCounters {
     pub counters: Counters,
     /// The difference between totals and the sums of their parts. Anything but 0 is a bug.
     pub imbalance: u64,
-    /// Pending notifications of each receiver.
+    /// Pending notifications per receiver.
     pub backlogs: Vec<Backlog>,
     /// Number of silences in each state.
     pub silences: Vec<(SilenceState, usize)>,
     /// Number of incidents with each status.
     pub incidents: Vec<(IncidentStatus, usize)>,
-    /// Number of pairs of alert and receiver that wait for a notification.
+    /// Number of alert-receiver pairs awaiting notification.
     pub waiting: u64,
     /// Number of dead letters.
     pub dead_letters: usize,
     /// Number of agents in each state.
     pub agents: Vec<(AgentState, usize)>,
-    /// Heartbeats of agents that are not listed because the limit is reached.
+    /// Number of heartbeats from agents that aren't tracked because the agent limit was reached.
     pub agent_limit_exceeded: u64,
-    /// Last error of each receiver that has had one.
+    /// Each receiver's most recent error, if any.
     pub last_errors: BTreeMap<Text, LastError>,
     pub archives: BTreeMap<Text, ArchiveProgress>,
 }
 
 impl ReplicatedCounters {
-    fn of(state: &State, now: UnixMillis) -> Self {
-        let silences = SilenceState::ALL.map(|wanted| {
+    fn from_state(state: &State, now: UnixMillis) -> Self {
+        let silences = SilenceState::ALL.map(|silence_state| {
             let matching = state
                 .silences()
-                .filter(|silence| silence.state(now) == wanted);
-            (wanted, matching.count())
+                .filter(|silence| silence.state(now) == silence_state);
+            (silence_state, matching.count())
         });
-        let agents = AgentState::ALL.map(|wanted| {
+        let agents = AgentState::ALL.map(|agent_state| {
             let matching = state
                 .agents()
                 .iter()
-                .filter(|(_, agent)| agent.state == wanted);
-            (wanted, matching.count())
+                .filter(|(_, agent)| agent.state == agent_state);
+            (agent_state, matching.count())
         });
 
         Self {
@@ -94,7 +96,7 @@ impl ReplicatedCounters {
             silences: silences.into(),
             incidents: state.incidents_by_status().into(),
             waiting: state.waiting_len(),
-            dead_letters: state.dead_letters_len(),
+            dead_letters: state.dead_letter_count(),
             agents: agents.into(),
             agent_limit_exceeded: state.agents().rejected(),
             last_errors: state.last_errors().clone(),
@@ -114,7 +116,7 @@ impl ClusterView for Cluster {
 
     fn replicated_counters(&self) -> ReplicatedCounters {
         let now = self.now();
-        self.read(|state| ReplicatedCounters::of(state, now))
+        self.read(|state| ReplicatedCounters::from_state(state, now))
     }
 
     fn now(&self) -> UnixMillis {
@@ -146,9 +148,9 @@ impl ClusterView for Cluster {
     }
 }
 
-/// Stores alerts of senders without a spool.
+/// Stores alerts for senders that have no spool of their own.
 pub trait StoreAlerts: Send + Sync + 'static {
-    /// Returns when a quorum has stored all alerts. They are stored even if the caller stops
-    /// waiting.
+    /// Completes once a quorum has stored all the alerts. Dropping the future doesn't cancel the
+    /// write.
     fn store(&self, alerts: Vec<StoredAlert>) -> BoxFuture<'_, Result<(), ProposeError>>;
 }
