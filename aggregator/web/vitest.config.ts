@@ -1,6 +1,6 @@
 import { defineConfig } from "vitest/config";
 
-/** Tests in a browser need a running aggregator: `tests/operations/web.rs` starts it and sets its address. */
+/** Browser tests need an aggregator. `tests/operations/web.rs` starts one and sets its address. */
 const isInBrowser = process.env.TIERCEL_MEMBERS !== undefined;
 
 export default defineConfig({

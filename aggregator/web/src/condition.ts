@@ -1,4 +1,4 @@
-/** Text of conditions: highlighting, completion, and adding terms. */
+/** Helpers for tokenizing, autocompleting and editing conditions. */
 
 export type TokenKind = "field" | "operator" | "keyword" | "value" | "space";
 export interface Token {
@@ -29,8 +29,8 @@ const OPERATORS = [
   "exists",
 ];
 const KEYWORDS = ["and", "or", "not"];
-/** The names of an alert's own fields. The fields of events are recognised by their dot. */
-const PROPERTIES = new Set([
+/** Top-level alert fields. Event fields are recognized by the dot in their name. */
+const ALERT_FIELDS = new Set([
   "rule",
   "priority",
   "source",
@@ -44,8 +44,8 @@ const PROPERTIES = new Set([
   "incident",
   "tactic",
 ]);
-/** The groups match: white space, a quoted text, a comparison, a bracket or comma, and a word. */
-const PATTERN =
+/** Capture groups: whitespace, quoted string, comparison operator, parenthesis or comma, word. */
+const TOKEN_PATTERN =
   /(\s+)|("(?:[^"\\]|\\.)*"?|'(?:[^'\\]|\\.)*'?)|(!=|<=|>=|[=<>])|([(),])|([^\s"'(),=<>!]+|!)/g;
 
 /** Splits a condition into tokens. The condition may be incomplete or invalid. */
@@ -53,7 +53,7 @@ export function tokenize(text: string): Token[] {
   const tokens: Token[] = [];
   let expectsValue = false;
 
-  for (const match of text.matchAll(PATTERN)) {
+  for (const match of text.matchAll(TOKEN_PATTERN)) {
     const [word, space, quoted, symbol, bracket] = match;
     const isOperator = symbol !== undefined || (!expectsValue && OPERATORS.includes(word));
 
@@ -71,24 +71,21 @@ export function tokenize(text: string): Token[] {
 }
 
 function isField(word: string): boolean {
-  return PROPERTIES.has(word) || /^[a-z0-9]+(\.[a-z0-9_]+)+(\[.*)?$/.test(word);
+  return ALERT_FIELDS.has(word) || /^[a-z0-9]+(\.[a-z0-9_]+)+(\[.*)?$/.test(word);
 }
 
-/** What can be completed at the caret. */
+/** The autocomplete context at the caret. */
 export interface Completion {
   kind: "field" | "operator" | "value" | "keyword";
   /** Start of the text that the completion replaces. */
   from: number;
-  /** The text before the caret. */
+  /** The part of the current word before the caret. */
   prefix: string;
-  /** For operators and values: the field. */
+  /** The field that the operator or value applies to. */
   field: string;
 }
 
-/**
- * Returns which kind of word belongs at the caret, and how much of the word is already typed.
- * `from` is where that word begins, and `field` is the last field before it.
- */
+/** Determines which kind of token belongs at the caret and how much of it has been typed. */
 export function completionAt(text: string, caret: number): Completion {
   // The last token is the word being typed, unless it is a space or punctuation.
   const before = tokenize(text.slice(0, caret));
@@ -97,7 +94,7 @@ export function completionAt(text: string, caret: number): Completion {
   const prefix = isWord ? last.text : "";
   const from = caret - prefix.length;
 
-  // The token before the word that is being typed decides what can follow.
+  // The previous token determines what can come next.
   const earlier = before
     .filter((token) => token.kind !== "space")
     .slice(0, isWord ? -1 : undefined);
@@ -111,11 +108,11 @@ export function completionAt(text: string, caret: number): Completion {
     /^[(,]$/.test(previous.text) &&
     /\bin\s*\([^)]*$/.test(text.slice(0, from));
 
-  // Parentheses, commas and `exists` are operator tokens too, but they compare with no value.
-  const isCompared = previous?.kind === "operator" && !/^([(),]|exists)$/.test(previous.text);
-  if (field && (isCompared || isInList)) return { kind: "value", from, prefix, field };
+  // Parentheses, commas and `exists` are also operator tokens, but they don't take a value.
+  const isComparison = previous?.kind === "operator" && !/^([(),]|exists)$/.test(previous.text);
+  if (field && (isComparison || isInList)) return { kind: "value", from, prefix, field };
 
-  // A keyword such as `and` follows a complete test. Anywhere else a field begins a new test.
+  // Expect a keyword such as `and` after a complete comparison, and a field anywhere else.
   const isComplete =
     previous?.kind === "value" || previous?.text === ")" || previous?.text === "exists";
   return { kind: isComplete ? "keyword" : "field", from, prefix, field };
@@ -144,7 +141,7 @@ export function quote(value: string): string {
   return isPlain ? value : `"${value.replaceAll("\\", "\\\\").replaceAll('"', '\\"')}"`;
 }
 
-/** Adds a term to a condition with `and`. A condition that contains `or` is put in parentheses. */
+/** Appends a term with `and`, parenthesizing the condition if it contains `or`. */
 export function withTerm(condition: string, term: string): string {
   const existing = condition.trim();
   if (!existing) return term;
@@ -154,8 +151,8 @@ export function withTerm(condition: string, term: string): string {
     return `(${existing}) and ${term}`;
   if (existing === term || existing.endsWith(` and ${term}`)) return existing;
 
-  // A condition of only plain words is a text search. Once the term is added, the words must be
-  // quoted to keep that meaning.
+  // A condition made up of bare words is a text search. Quote the words to preserve that meaning
+  // once the term is added.
   const hasSyntax = /[=<>"(]|^'/.test(existing) || tokens.some(({ kind }) => kind === "keyword");
   if (hasSyntax || (tokens[0]?.kind === "field" && tokens[2]?.kind === "operator"))
     return `${existing} and ${term}`;

@@ -1,23 +1,23 @@
-/** Numbers, times and text for people. */
+/** Human-readable formatting for numbers, times and text. */
 import { signal } from "@preact/signals";
 
-/** Whether times are shown in UTC instead of the time zone of the viewer. */
+/** Whether times are shown in UTC instead of the browser's time zone. */
 export const isUtc = signal(false);
 
 export function toggleUtc(): void {
   isUtc.value = !isUtc.value;
 }
 
-const integers = new Intl.NumberFormat("en");
+const numberFormat = new Intl.NumberFormat("en");
 
-/** Formats a number: in full below a million, and otherwise like `1.2 million`. */
+/** Formats a number, abbreviating millions and billions, as in `1.2 million`. */
 export function count(value: number): string {
-  if (value < 1e6) return integers.format(value);
+  if (value < 1e6) return numberFormat.format(value);
   const [unit, name] = value < 1e9 ? [1e6, "million"] : [1e9, "billion"];
   return `${(value / unit).toFixed(value < 100 * unit ? 1 : 0)} ${name}`;
 }
 
-/** `1 alert`, `2 alerts`. */
+/** Formats a count with its noun, such as `1 alert` or `2 alerts`. */
 export function plural(value: number, noun: string): string {
   return `${count(value)} ${noun}${value === 1 ? "" : "s"}`;
 }
@@ -26,13 +26,13 @@ const MINUTE = 60_000;
 const HOUR = 60 * MINUTE;
 const DAY = 24 * HOUR;
 
-/** Formats a duration like `40 s`, `4 min`, `2 h 37` or `3 days`. */
+/** Formats a duration, such as `40s`, `4m`, `2h 37m` or `3 days`. */
 export function duration(ms: number): string {
-  if (ms < MINUTE) return `${Math.max(0, Math.round(ms / 1000))} s`;
-  if (ms < HOUR) return `${Math.floor(ms / MINUTE)} min`;
+  if (ms < MINUTE) return `${Math.max(0, Math.round(ms / 1000))}s`;
+  if (ms < HOUR) return `${Math.floor(ms / MINUTE)}m`;
   if (ms < 2 * DAY) {
     const minutes = Math.floor((ms % HOUR) / MINUTE);
-    return `${Math.floor(ms / HOUR)} h${minutes ? ` ${String(minutes).padStart(2, "0")}` : ""}`;
+    return `${Math.floor(ms / HOUR)}h${minutes ? ` ${minutes}m` : ""}`;
   }
   return `${Math.floor(ms / DAY)} days`;
 }
@@ -41,79 +41,79 @@ export function age(time: string, now = Date.now()): string {
   return duration(now - Date.parse(time));
 }
 
-/** A cache of formats by their options. Creating a format takes longer than rendering a table row. */
-const formats = new Map<string, Intl.DateTimeFormat>();
+/** Formatters, cached by options because creating one is slower than rendering a table row. */
+const formatters = new Map<string, Intl.DateTimeFormat>();
 
-function parts(time: string | number, options: Intl.DateTimeFormatOptions): string {
+function formatTime(time: string | number, options: Intl.DateTimeFormatOptions): string {
   const zone = isUtc.value ? { timeZone: "UTC" } : {};
   const key = JSON.stringify([options, zone]);
-  const format = formats.get(key) ?? new Intl.DateTimeFormat("en-GB", { ...options, ...zone });
-  formats.set(key, format);
+  const format = formatters.get(key) ?? new Intl.DateTimeFormat("en-GB", { ...options, ...zone });
+  formatters.set(key, format);
   return format.format(new Date(time)).replaceAll(",", "");
 }
 
-/** `02:14:07` */
+/** Formats a time as `02:14:07`. */
 export function clock(time: string | number): string {
-  return parts(time, { hour: "2-digit", minute: "2-digit", second: "2-digit" });
+  return formatTime(time, { hour: "2-digit", minute: "2-digit", second: "2-digit" });
 }
 
-/** `02:14` */
+/** Formats a time as `02:14`. */
 export function hourMinute(time: string | number): string {
-  return parts(time, { hour: "2-digit", minute: "2-digit" });
+  return formatTime(time, { hour: "2-digit", minute: "2-digit" });
 }
 
-/** `Monday 23 November` */
+/** Formats a date as `Monday 23 November`. */
 export function day(time: string | number): string {
-  return parts(time, { weekday: "long", day: "numeric", month: "long" });
+  return formatTime(time, { weekday: "long", day: "numeric", month: "long" });
 }
 
-/** `Mon 02:18` */
+/** Formats a time as `Mon 02:18`. */
 export function weekdayTime(time: string | number): string {
-  return parts(time, { weekday: "short", hour: "2-digit", minute: "2-digit" });
+  return formatTime(time, { weekday: "short", hour: "2-digit", minute: "2-digit" });
 }
 
-/** `Tue 24 Nov 02:18:26` */
-export function dayClock(time: string | number): string {
-  const date = parts(time, { weekday: "short", day: "numeric", month: "short" });
+/** Formats a time as `Tue 24 Nov 02:18:26`. */
+export function dateTime(time: string | number): string {
+  const date = formatTime(time, { weekday: "short", day: "numeric", month: "short" });
   return `${date} ${clock(time)}`;
 }
 
-/** Formats `time` with its date, or without the date if `known` is on the same day. */
-export function clockAfter(known: string, time: string): string {
-  return day(time) === day(known) ? clock(time) : dayClock(time);
+/** Formats `time`, omitting the date if it's on the same day as `reference`. */
+export function endTime(reference: string, time: string): string {
+  return day(time) === day(reference) ? clock(time) : dateTime(time);
 }
 
-/** Formats a time as `02:14` today, as `Mon 14:02` within six days, and else as `22 Dec 14:02`. */
-export function moment(time: string, now = Date.now()): string {
+/** Formats a time as `02:14` (today), `Mon 14:02` (within six days) or `22 Dec 14:02`. */
+export function shortTime(time: string, now = Date.now()): string {
   if (day(time) === day(now)) return hourMinute(time);
   if (Math.abs(now - Date.parse(time)) < 6 * DAY) return weekdayTime(time);
-  return `${parts(time, { day: "numeric", month: "short" })} ${hourMinute(time)}`;
+  return `${formatTime(time, { day: "numeric", month: "short" })} ${hourMinute(time)}`;
 }
 
-/** `2026-11-24T02:18`: the value of an input for date and time, in the time zone that is shown. */
+/** Formats a `datetime-local` value, such as `2026-11-24T02:18`, in the display time zone. */
 export function toInputTime(time: number): string {
   const offset = isUtc.value ? 0 : new Date(time).getTimezoneOffset() * MINUTE;
   return new Date(time - offset).toISOString().slice(0, 16);
 }
 
-/** The inverse of `toInputTime`; `NaN` for an incomplete value. */
+/** The inverse of `toInputTime`. Returns `NaN` for an incomplete value. */
 export function fromInputTime(value: string): number {
   return Date.parse(isUtc.value ? `${value}Z` : value);
 }
 
-/** Name of the time zone: `Berlin`, `UTC`. */
+/** Returns the display time zone's name, such as `Berlin` or `UTC`. */
 export function zoneName(): string {
   const zone = isUtc.value ? "UTC" : Intl.DateTimeFormat().resolvedOptions().timeZone;
   return (zone.split("/").pop() ?? zone).replaceAll("_", " ");
 }
 
 /**
- * Replaces deceptive characters by their code points, because attackers choose the text of alerts.
- * These are control characters, direction marks, invisible characters, and Cyrillic or Greek letters
- * inside Latin words.
+ * Replaces deceptive characters with their code points, because alert text is attacker-controlled.
+ * This covers control characters, direction marks, invisible characters, and Cyrillic or Greek
+ * letters inside Latin words.
  */
-export function visible(text: string): string {
-  // Plain ASCII returns early, because the regular expressions below take long to compile.
+export function sanitize(text: string): string {
+  // Fast path for ASCII, because the regular expressions below are slow to compile.
   if (/^[ -~]*$/.test(text)) return text;
   return text
     .replace(/[\p{Cc}\p{Cf}\p{Zl}\p{Zp}\p{Co}\u115f\u1160\u3164]/gu, codePoint)
@@ -128,7 +128,7 @@ function codePoint(character: string): string {
   return `‹U+${(character.codePointAt(0) ?? 0).toString(16).toUpperCase().padStart(4, "0")}›`;
 }
 
-/** First letter in upper case, underscores as spaces. */
+/** Capitalizes the first letter and replaces underscores with spaces. */
 export function title(text: string): string {
   return text.charAt(0).toUpperCase() + text.slice(1).replaceAll("_", " ");
 }

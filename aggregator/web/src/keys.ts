@@ -1,24 +1,30 @@
-/** Keyboard shortcuts: single keys, which are inactive while a field has the focus. */
+/** Single-key shortcuts, which are disabled while a form field has focus. */
 import { signal } from "@preact/signals";
 import { useEffect, useRef } from "preact/hooks";
 
 export type Shortcuts = Record<string, (event: KeyboardEvent) => void>;
 
 /**
- * Whether single-key shortcuts are on. Users of speech input turn them off, because dictated text
- * would trigger them.
+ * Whether single-key shortcuts are enabled. Speech input users need to disable them, because
+ * dictation would trigger them.
  */
-export const areKeysActive = signal(localStorage.getItem("keys") !== "off");
+export const areShortcutsEnabled = signal(localStorage.getItem("keys") !== "off");
 
-export function toggleKeys(): void {
-  areKeysActive.value = !areKeysActive.value;
-  localStorage.setItem("keys", areKeysActive.value ? "on" : "off");
+export function toggleShortcuts(): void {
+  areShortcutsEnabled.value = !areShortcutsEnabled.value;
+  localStorage.setItem("keys", areShortcutsEnabled.value ? "on" : "off");
 }
 
-/** The shortcuts of all mounted components, newest first: an opened alert overrides its list. */
+/**
+ * Shortcuts for all mounted components, newest first, so that the alert panel's shortcuts override
+ * the list's.
+ */
 const handlers: { current: Shortcuts }[] = [];
 
-/** Adds shortcuts while a component is mounted. Names are those of `KeyboardEvent.key`, letters in lower case. */
+/**
+ * Registers shortcuts while a component is mounted. Keys are `KeyboardEvent.key` values, with
+ * letters in lowercase.
+ */
 export function useKeys(shortcuts: Shortcuts): void {
   const entry = useRef(shortcuts);
   entry.current = shortcuts;
@@ -30,20 +36,20 @@ export function useKeys(shortcuts: Shortcuts): void {
   }, [entry]);
 }
 
-/** Time in which the second key of a sequence such as `G A` has to follow. */
+/** The timeout for the second key in a sequence such as `G A`. */
 const SEQUENCE_MS = 1500;
-/** The first key of a sequence that has begun, and when it was pressed. */
+/** The first key of the pending sequence, and when it was pressed. */
 let prefix = { key: "", at: 0 };
 
 export function listenForKeys(): void {
   addEventListener("keydown", (event) => {
-    // A checkbox takes no text, so shortcuts work right after the user has selected something.
+    // Checkboxes don't accept text, so keep shortcuts working right after the user checks one.
     const isField = (event.target as Element).matches?.(
       "input:not([type=checkbox]), textarea, select, [contenteditable]",
     );
     if (event.ctrlKey || event.metaKey || event.altKey) return;
     const isModal = document.querySelector("dialog[open]") !== null;
-    if (isField || isModal || !areKeysActive.value || event.defaultPrevented) return;
+    if (isField || isModal || !areShortcutsEnabled.value || event.defaultPrevented) return;
 
     // A sequence such as `g a` takes precedence over its last key alone.
     const key = event.key.length === 1 ? event.key.toLowerCase() : event.key;

@@ -1,6 +1,5 @@
 /**
- * The entry point of the web UI. It loads the session, and then renders the header and the page that
- * the URL selects.
+ * The web UI's entry point. Loads the session, then renders the header and the current page.
  *
  * `pages/index.ts` lists the pages. A page keeps its state in the URL (`url.ts`), reads data with
  * `useData` (`api/data.ts`), and sends changes with `change` (`api/client.ts`).
@@ -16,18 +15,18 @@ import { Banners } from "./components/banners";
 import { CommandMenu } from "./components/command-menu";
 import { DecisionDialogs } from "./components/decisions";
 import { applyTheme, Header, pageLink } from "./components/header";
-import { areShortcutsShown, Shortcuts } from "./components/shortcuts";
+import { isHelpOpen, Shortcuts } from "./components/shortcuts";
 import { Message } from "./components/states";
 import { toggleUtc } from "./format";
 import { listenForKeys, useKeys } from "./keys";
-import { PAGES, pageOf } from "./pages";
+import { findPage, PAGES } from "./pages";
 import { LoginForm, LoginPage } from "./pages/login";
-import { interceptLinks, navigate, path, redirectOf } from "./url";
+import { interceptLinks, navigate, path, redirectTarget } from "./url";
 
 const RETRY_MS = 5_000;
 
 function App() {
-  const page = pageOf(path.value);
+  const page = findPage(path.value);
   useEffect(() => {
     document.title = `${page?.name ?? "Log in"} - Tiercel`;
   }, [page?.name]);
@@ -39,7 +38,7 @@ function App() {
     <>
       <Header />
       <Banners />
-      {page ? <page.component key={page.path} /> : <UnknownPage />}
+      {page ? <page.component key={page.path} /> : <NotFoundPage />}
       <GlobalKeys />
       <CommandMenu />
       <Shortcuts />
@@ -52,21 +51,19 @@ function App() {
 function Unavailable() {
   useInterval(loadSession, RETRY_MS);
   return (
-    <Message title="The aggregator does not respond">
-      <p>
-        The page tries again every few seconds. Other members of the cluster show the same pages.
-      </p>
+    <Message title="The aggregator is not responding">
+      <p>Retrying every few seconds. You can also open the UI on another cluster member.</p>
     </Message>
   );
 }
 
-/** A login form in a dialog above the page, so that the page keeps its unsaved input. */
+/** Shows the login form in a modal, so that unsaved input on the page isn't lost. */
 function ExpiredSession() {
   const dialog = useRef<HTMLDialogElement>(null);
   useEffect(() => dialog.current?.showModal(), []);
   return (
     <dialog ref={dialog} aria-label="Session expired" onCancel={(event) => event.preventDefault()}>
-      <p class="quiet">Your session has expired. The page keeps its content.</p>
+      <p class="quiet">Your session has expired. Log in to pick up where you left off.</p>
       <LoginForm />
     </dialog>
   );
@@ -77,22 +74,22 @@ function GlobalKeys() {
     ...Object.fromEntries(PAGES.map((page) => [`g ${page.key}`, () => navigate(pageLink(page))])),
     u: toggleUtc,
     "?": () => {
-      areShortcutsShown.value = true;
+      isHelpOpen.value = true;
     },
   });
   return null;
 }
 
-function UnknownPage() {
+function NotFoundPage() {
   return (
-    <Message title="Unknown page">
-      <p>No page has the path {path.value}.</p>
+    <Message title="Page not found">
+      <p>There is no page at {path.value}.</p>
     </Message>
   );
 }
 
-const moved = redirectOf(path.value, location.hash);
-if (moved) navigate(moved, true);
+const redirect = redirectTarget(path.value, location.hash);
+if (redirect) navigate(redirect, true);
 applyTheme();
 interceptLinks();
 listenForKeys();

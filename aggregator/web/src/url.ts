@@ -1,66 +1,66 @@
-/** The URL is the state of every page: condition, time range, columns and the opened alert. */
+/** Page state stored in the URL: condition, time range, columns and the open alert. */
 import { computed, signal } from "@preact/signals";
 
-const script = new URL(import.meta.url).pathname;
+const scriptPath = new URL(import.meta.url).pathname;
 /**
- * The path below which the UI is served, without a final slash. It is derived from the script's
- * URL, which is `BASE/assets/...`.
+ * The path prefix that the UI is served under, without a trailing slash. Derived from the script
+ * URL, `BASE/assets/...`.
  */
-export const basePath = script.slice(0, Math.max(0, script.lastIndexOf("/assets/")));
+export const basePath = scriptPath.slice(0, Math.max(0, scriptPath.lastIndexOf("/assets/")));
 
-export interface Place {
-  /** Path below the base path. */
+export interface UrlState {
+  /** Relative to the base path. */
   path: string;
   params: URLSearchParams;
 }
 
-function read(): Place {
+function readLocation(): UrlState {
   return {
     path: decodeURI(location.pathname.slice(basePath.length)) || "/",
     params: new URLSearchParams(location.search),
   };
 }
 
-const current = signal<Place>(
-  typeof location === "undefined" ? { path: "/", params: new URLSearchParams() } : read(),
+const current = signal<UrlState>(
+  typeof location === "undefined" ? { path: "/", params: new URLSearchParams() } : readLocation(),
 );
 
 export const path = computed(() => current.value.path);
 export const params = computed(() => current.value.params);
 
-/** Returns a parameter of the URL, or an empty text. */
+/** Returns a URL parameter, or "" if it's missing. */
 export function param(name: string): string {
   return params.value.get(name) ?? "";
 }
 
-/** Opens a page. `replace` changes the URL without a new step for the Back button. */
+/** Navigates to a page. With `replace`, no browser history entry is added. */
 export function navigate(to: string, replace = false): void {
   history[replace ? "replaceState" : "pushState"](null, "", basePath + to);
-  current.value = read();
+  current.value = readLocation();
 }
 
-export type Changes = Record<string, string | string[] | null>;
+export type ParamChanges = Record<string, string | string[] | null>;
 
-/** Returns the URL of the current page with changed parameters. An empty value removes one. */
-export function withParams(changes: Changes, place: Place = current.value): string {
-  const next = new URLSearchParams(place.params);
+/** Returns the current URL with updated parameters. An empty value removes the parameter. */
+export function withParams(changes: ParamChanges, state: UrlState = current.value): string {
+  const next = new URLSearchParams(state.params);
   for (const [name, value] of Object.entries(changes)) {
     next.delete(name);
     for (const item of Array.isArray(value) ? value : [value]) if (item) next.append(name, item);
   }
-  return link(place.path, next);
+  return link(state.path, next);
 }
 
-export function setParams(changes: Changes, replace = false): void {
+export function setParams(changes: ParamChanges, replace = false): void {
   navigate(withParams(changes), replace);
 }
 
-/** Changes parameters without a new step for the Back button, as inputs do while being edited. */
-export function replaceParams(changes: Changes): void {
+/** Updates parameters without adding a browser history entry, such as while the user types. */
+export function replaceParams(changes: ParamChanges): void {
   setParams(changes, true);
 }
 
-/** Joins a path and parameters to a URL. `/`, `,` and `:` are not escaped, to keep it readable. */
+/** Builds a URL, leaving `/`, `,` and `:` unescaped for readability. */
 export function link(path: string, params: URLSearchParams | Record<string, string>): string {
   const query = new URLSearchParams(params)
     .toString()
@@ -70,23 +70,22 @@ export function link(path: string, params: URLSearchParams | Record<string, stri
   return encodeURI(path) + (query && `?${query}`);
 }
 
-/** Parameters that stay when switching between Overview, Incidents and Alerts. */
+/** Returns the parameters that carry over between Overview, Incidents and Alerts. */
 export function sharedParams(): Record<string, string> {
   const names = ["q", "since", "from", "to"];
   return Object.fromEntries(names.flatMap((name) => (param(name) ? [[name, param(name)]] : [])));
 }
 
-/** Returns the time range of a page without parameters. Incidents are rarer than alerts. */
+/** Returns the default time range, which is longer for incidents because they're rarer. */
 export function defaultSince(): string {
   return path.value === "/incidents" ? "30days" : "24h";
 }
 
-/** Returns the time range of the page. */
 export function timeRange(): { since: string; until: string } {
   return { since: param("from") || param("since") || defaultSince(), until: param("to") };
 }
 
-/** Prepends the base path, as the `href` of a link needs it. */
+/** Prepends the base path for use in an `href` attribute. */
 export function href(to: string): string {
   return basePath + to;
 }
@@ -95,57 +94,57 @@ export function incidentUrl(id: string): string {
   return `/incidents/${id}`;
 }
 
-/** Returns the URL of the form for a new silence, filled in with these values. */
+/** Returns the URL of the silence form, prefilled with `matchers`. */
 export function newSilenceUrl(matchers: string[]): string {
   const values = new URLSearchParams(matchers.map((matcher) => ["new", matcher]));
   return link("/silences", values);
 }
 
-/** Returns the URL of the list with the alerts of one finding. */
+/** Returns the URL that lists a finding's alerts. */
 export function findingUrl(fingerprint: string): string {
   return link("/alerts", { by: "alert", since: "30days", q: `fingerprint = ${fingerprint}` });
 }
 
-/** Returns a link to the alerts that match the condition `q` in a time range, the oldest first. */
+/** Returns a link to the alerts that match condition `q` in a time range, oldest first. */
 export function alertsHref(q: string, from: string, to = ""): string {
   return href(link("/alerts", { by: "alert", order: "oldest", q, from, ...(to && { to }) }));
 }
 
 /**
- * Returns the target of a short or former URL, or `null` for any other URL. These URLs are
+ * Returns the redirect target for a short or legacy URL, or `null` for any other URL. Handles
  * `/findings/FINGERPRINT`, `/#rule=...`, `/silences#match=...`, `/live`, `/outbox` and
  * `/notifications`.
  */
-export function redirectOf(path: string, hash: string): string | null {
+export function redirectTarget(path: string, hash: string): string | null {
   if (path.startsWith("/findings/")) return findingUrl(path.slice("/findings/".length));
   if (path === "/live") return link("/alerts", { ...sharedParams(), by: "alert", follow: "1" });
   if (path === "/outbox" || path === "/notifications") return "/receivers";
 
-  const old = new URLSearchParams(hash.slice(1));
-  if (path === "/silences" && old.has("match")) return newSilenceUrl(old.getAll("match"));
+  const legacy = new URLSearchParams(hash.slice(1));
+  if (path === "/silences" && legacy.has("match")) return newSilenceUrl(legacy.getAll("match"));
 
-  if (path === "/" && [...old].length > 0 && !old.has("link")) {
-    const terms = [...old].filter(
+  if (path === "/" && [...legacy].length > 0 && !legacy.has("link")) {
+    const terms = [...legacy].filter(
       ([name, value]) => value && !["since", "until", "text"].includes(name),
     );
     const condition = terms
       .map(([name, value]) => `${name} = ${JSON.stringify(value)}`)
       .join(" and ");
-    return link("/alerts", { q: condition || (old.get("text") ?? "") });
+    return link("/alerts", { q: condition || (legacy.get("text") ?? "") });
   }
 
   return null;
 }
 
-/** Follows links within the UI without loading a page. */
+/** Handles internal links without a full page load. */
 export function interceptLinks(): void {
-  // The Back and Forward buttons change the URL, from which the current page is read.
+  // Handle the Back and Forward buttons.
   addEventListener("popstate", () => {
-    current.value = read();
+    current.value = readLocation();
   });
 
   document.addEventListener("click", (event) => {
-    // Only a plain left click is taken over. New tabs and downloads are left to the browser.
+    // Only intercept plain left clicks. Leave new tabs and downloads to the browser.
     const anchor = (event.target as Element).closest?.("a");
     const isPlain =
       event.button === 0 && !event.ctrlKey && !event.metaKey && !event.shiftKey && !event.altKey;
@@ -159,8 +158,8 @@ export function interceptLinks(): void {
       return;
 
     const url = new URL(anchor.href);
-    const isOurs = url.origin === location.origin && url.pathname.startsWith(`${basePath}/`);
-    if (!isOurs || url.pathname.startsWith(`${basePath}/api/`)) return;
+    const isInternal = url.origin === location.origin && url.pathname.startsWith(`${basePath}/`);
+    if (!isInternal || url.pathname.startsWith(`${basePath}/api/`)) return;
 
     event.preventDefault();
     navigate(url.pathname.slice(basePath.length) + url.search);

@@ -6,21 +6,21 @@ import { join } from "node:path";
 import { gzipSync } from "node:zlib";
 import { expect, test } from "vitest";
 
-function filesOf(directory: string): Map<string, Buffer> {
+function readFiles(directory: string): Map<string, Buffer> {
   const files = readdirSync(directory, { recursive: true, withFileTypes: true }).filter((entry) =>
     entry.isFile(),
   );
   return new Map(files.map(({ name, parentPath }) => [name, readFileSync(join(parentPath, name))]));
 }
 
-test("the committed build is that of the sources", async () => {
+test("the committed build matches the sources", async () => {
   const directory = await mkdtemp(join(tmpdir(), "tiercel-web-"));
   try {
     const env = { ...process.env, NODE_ENV: "production" };
     execFileSync("node_modules/.bin/vite", ["build", "--logLevel", "warn", "--outDir", directory], {
       env,
     });
-    const [built, committed] = [filesOf(directory), filesOf("dist")];
+    const [built, committed] = [readFiles(directory), readFiles("dist")];
     const hint = "run `npm run build` in aggregator/web and commit dist";
     expect([...committed.keys()].sort(), hint).toEqual([...built.keys()].sort());
     for (const [name, content] of built)
@@ -30,8 +30,8 @@ test("the committed build is that of the sources", async () => {
   }
 });
 
-test("the pages load fast on slow networks", () => {
-  const files = [...filesOf("dist")];
+test("the bundle is within its size budget", () => {
+  const files = [...readFiles("dist")];
   const size = (isIncluded: (name: string) => boolean, measure: (content: Buffer) => number) =>
     files
       .filter(([name]) => isIncluded(name))

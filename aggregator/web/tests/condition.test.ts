@@ -1,7 +1,7 @@
 import { describe, expect, test } from "vitest";
 import { completionAt, equals, tokenize, withTerm } from "../src/condition";
 
-test("tokens keep the whole text", () => {
+test("tokenizing is lossless", () => {
   const text = `proc.name in (cat, "a \\" b") and not fd.name startswith /etc or rule="x" and proc.aname[2]!=sh`;
   const tokens = tokenize(text);
   expect(tokens.map((token) => token.text).join("")).toBe(text);
@@ -34,7 +34,7 @@ describe("completion", () => {
   });
 });
 
-test("a new term keeps the meaning of the condition", () => {
+test("adding a term preserves the condition's meaning", () => {
   expect(withTerm("198.51.100.7 shell in", "a.b = 1")).toBe(
     `"198.51.100.7" and "shell" and "in" and a.b = 1`,
   );

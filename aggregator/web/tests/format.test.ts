@@ -1,7 +1,7 @@
 import { expect, test } from "vitest";
-import { count, duration, moment, plural, visible } from "../src/format";
+import { count, duration, plural, sanitize, shortTime } from "../src/format";
 
-test("numbers are exact as long as they are compared", () => {
+test("numbers are exact below one million", () => {
   expect([0, 99_999, 123_456, 1_204_310, 18_350_211_904].map(count)).toEqual([
     "0",
     "99,999",
@@ -12,23 +12,23 @@ test("numbers are exact as long as they are compared", () => {
   expect([1, 2].map((value) => plural(value, "alert"))).toEqual(["1 alert", "2 alerts"]);
 });
 
-test("durations have the precision that matters", () => {
+test("longer durations use coarser units", () => {
   const [second, minute, hour] = [1000, 60_000, 3_600_000];
   expect(
     [40 * second, 4 * minute, 2 * hour, 2 * hour + 7 * minute, 80 * hour].map(duration),
-  ).toEqual(["40 s", "4 min", "2 h", "2 h 07", "3 days"]);
+  ).toEqual(["40s", "4m", "2h", "2h 7m", "3 days"]);
 });
 
-test("times before today have a date", () => {
+test("times before today include the day", () => {
   const now = Date.parse("2026-11-24T12:00:00Z");
-  expect(moment("2026-11-24T11:14:07Z", now)).toMatch(/^\d\d:\d\d$/);
-  expect(moment("2026-11-22T11:14:07Z", now)).toMatch(/^Sun \d\d:\d\d$/);
-  expect(moment("2026-11-01T11:14:07Z", now)).toMatch(/^1 Nov \d\d:\d\d$/);
+  expect(shortTime("2026-11-24T11:14:07Z", now)).toMatch(/^\d\d:\d\d$/);
+  expect(shortTime("2026-11-22T11:14:07Z", now)).toMatch(/^Sun \d\d:\d\d$/);
+  expect(shortTime("2026-11-01T11:14:07Z", now)).toMatch(/^1 Nov \d\d:\d\d$/);
 });
 
-test("characters that change how text looks are visible", () => {
-  expect(visible("a\u202Egnp.exe")).toBe("a‹U+202E›gnp.exe");
-  expect(visible("\u001b[31m\n")).toBe("‹U+001B›[31m‹U+000A›");
-  expect(visible("\u0430dmin администратор")).toBe("‹U+0430›dmin администратор");
-  expect(visible("<b>Müller</b>")).toBe("<b>Müller</b>");
+test("deceptive characters are escaped", () => {
+  expect(sanitize("a\u202Egnp.exe")).toBe("a‹U+202E›gnp.exe");
+  expect(sanitize("\u001b[31m\n")).toBe("‹U+001B›[31m‹U+000A›");
+  expect(sanitize("\u0430dmin администратор")).toBe("‹U+0430›dmin администратор");
+  expect(sanitize("<b>Müller</b>")).toBe("<b>Müller</b>");
 });

@@ -1,31 +1,35 @@
 import { expect, test } from "vitest";
-import { labelOf, silenceMatchers } from "../src/api/alerts";
+import { shortRuleName, silenceMatchers } from "../src/api/alerts";
 import type { Agent, Alert, Process } from "../src/api/types";
-import { keptOf, railsOf } from "../src/components/process-tree";
-import { eventRate, stateOf } from "../src/pages/agents/state";
-import { hiddenRuns } from "../src/pages/incident/entries";
-import { keepPlaces, type Line } from "../src/pages/overview/queue";
-import { redirectOf, withParams } from "../src/url";
+import { collapsedVisibility, indentGuides } from "../src/components/process-tree";
+import { agentState, eventRate } from "../src/pages/agents/state";
+import { hiddenRuns } from "../src/pages/incident/timeline";
+import { type QueueRow, updateInPlace } from "../src/pages/overview/queue";
+import { redirectTarget, withParams } from "../src/url";
 
-/** Returns a line of the queue whose incidents have these revisions, by their IDs. */
-function line(key: string, alerts: number, revisions: Record<string, number> = { first: 1 }): Line {
+/** Builds a queue row from a map of incident IDs to revisions. */
+function row(
+  key: string,
+  alerts: number,
+  revisions: Record<string, number> = { first: 1 },
+): QueueRow {
   const incidents = Object.entries(revisions).map(([id, revision]) => ({ id, revision }));
-  return { key, group: { alerts, incidents } } as Line;
+  return { key, group: { alerts, incidents } } as QueueRow;
 }
 
-test("incident groups keep their places and get their current counts", () => {
-  const kept = keepPlaces([line("a", 1), line("b", 1)], [line("new", 1), line("b", 2)]);
-  expect(kept).toEqual([{ ...line("a", 1), isGone: true }, line("b", 2)]);
+test("incident groups update their counts without moving", () => {
+  const rows = updateInPlace([row("a", 1), row("b", 1)], [row("new", 1), row("b", 2)]);
+  expect(rows).toEqual([{ ...row("a", 1), isGone: true }, row("b", 2)]);
 });
 
 test.each([
   ["finding", { first: 2 }],
   ["incident", { first: 1, second: 1 }],
-])("an incident group with a new %s stays as the user has seen it", (_, revisions) => {
-  expect(keepPlaces([line("a", 1)], [line("a", 2, revisions)])).toEqual([line("a", 1)]);
+])("an incident group with a new %s is left unchanged", (_, revisions) => {
+  expect(updateInPlace([row("a", 1)], [row("a", 2, revisions)])).toEqual([row("a", 1)]);
 });
 
-test("a collapsed tree keeps the ancestors of the marked process, and every process with an alert", () => {
+test("a collapsed tree shows alerting processes and the highlighted process's ancestors", () => {
   // A root with two chains of eight processes. The last process of each chain has an alert.
   const processes = Array.from({ length: 17 }, (_, index) => {
     return {
@@ -33,18 +37,20 @@ test("a collapsed tree keeps the ancestors of the marked process, and every proc
       alerts: index > 0 && index % 8 === 0 ? [{}] : [],
     } as Process;
   });
-  const kept = (marked: number | null) =>
-    keptOf({ processes, alerted: null, complete: true }, marked).map(Number).join("");
-  expect([kept(null), kept(8), kept(16)]).toEqual([
+  const visibility = (highlighted: number | null) =>
+    collapsedVisibility({ processes, alerted: null, complete: true }, highlighted)
+      .map(Number)
+      .join("");
+  expect([visibility(null), visibility(8), visibility(16)]).toEqual([
     "11000001110000011",
     "11111111110000011",
     "11000001111111111",
   ]);
 });
 
-test("lines of a process tree continue to the next sibling", () => {
+test("process tree guides continue to the next sibling", () => {
   const processes = [null, 0, 1, 0].map((parent) => ({ parent }) as Process);
-  expect(railsOf({ processes, alerted: 0, complete: true })).toEqual([
+  expect(indentGuides({ processes, alerted: 0, complete: true })).toEqual([
     [],
     [true],
     [true, false],
@@ -57,14 +63,14 @@ test.each([
   ["File opened by handle in a container", "File opened by handle"],
   ["Terminal shell in container", "Terminal shell"],
   ["Program run from anonymous memory", "Program run from anonymous memory"],
-])("the label of %s is %s", (rule, label) => expect(labelOf(rule)).toBe(label));
+])("shortens %s to %s", (rule, label) => expect(shortRuleName(rule)).toBe(label));
 
-test("only connected agents count for the event rate", () => {
+test("only connected agents count toward the event rate", () => {
   const agent = (state: string, events_per_second: number | null) =>
     ({ state, events_per_second }) as Agent;
-  const without = [agent("offline", 900), agent("connected", null)];
-  expect(eventRate(without)).toBeNull();
-  expect(eventRate([...without, agent("connected", 7), agent("connected", 5)])).toBe(12);
+  const withoutRate = [agent("offline", 900), agent("connected", null)];
+  expect(eventRate(withoutRate)).toBeNull();
+  expect(eventRate([...withoutRate, agent("connected", 7), agent("connected", 5)])).toBe(12);
 });
 
 test.each([
@@ -78,28 +84,28 @@ test.each([
     { "origin.kind": "login", "origin.user": "carol", "origin.address": "192.0.2.7" },
     ["hostname", "origin.kind", "origin.user", "origin.address"],
   ],
-])("a silence for %j covers only its place and its origin", (output_fields, names) => {
+])("a silence for %j covers only its resource and origin", (output_fields, names) => {
   const alert = { rule: "a", hostname: "db-1", output_fields } as unknown as Alert;
   const matchers = silenceMatchers(alert);
   expect(matchers.map((matcher) => matcher.split(" ")[0])).toEqual(["rule", ...names]);
 });
 
-test("URLs of earlier versions lead to the same content", () => {
-  expect(redirectOf("/", "#rule=Read%20shadow&hostname=web-3")).toBe(
+test("legacy URLs redirect to the same content", () => {
+  expect(redirectTarget("/", "#rule=Read%20shadow&hostname=web-3")).toBe(
     "/alerts?q=rule+%3D+%22Read+shadow%22+and+hostname+%3D+%22web-3%22",
   );
-  expect(redirectOf("/silences", "#match=rule%20%3D%20x")).toBe("/silences?new=rule+%3D+x");
-  expect(redirectOf("/findings/feed", "")).toBe(
+  expect(redirectTarget("/silences", "#match=rule%20%3D%20x")).toBe("/silences?new=rule+%3D+x");
+  expect(redirectTarget("/findings/feed", "")).toBe(
     "/alerts?by=alert&since=30days&q=fingerprint+%3D+feed",
   );
-  expect(redirectOf("/live", "")).toBe("/alerts?by=alert&follow=1");
-  expect(redirectOf("/outbox", "")).toBe("/receivers");
-  expect(redirectOf("/alerts", "")).toBeNull();
+  expect(redirectTarget("/live", "")).toBe("/alerts?by=alert&follow=1");
+  expect(redirectTarget("/outbox", "")).toBe("/receivers");
+  expect(redirectTarget("/alerts", "")).toBeNull();
 });
 
-test("changed parameters keep the others", () => {
-  const place = { path: "/alerts", params: new URLSearchParams("q=a&open=spool-7-1-42") };
-  expect(withParams({ q: null, new: ["x", "y"] }, place)).toBe(
+test("changing parameters preserves the others", () => {
+  const state = { path: "/alerts", params: new URLSearchParams("q=a&open=spool-7-1-42") };
+  expect(withParams({ q: null, new: ["x", "y"] }, state)).toBe(
     "/alerts?open=spool-7-1-42&new=x&new=y",
   );
 });
@@ -115,7 +121,7 @@ test("a connected agent has the worst state of its components", () => {
       differences: [],
       version: "1",
     };
-    return stateOf(agent as unknown as Agent, "1");
+    return agentState(agent as unknown as Agent, "1");
   };
   expect([state(), state("degraded"), state("degraded", "failed")]).toEqual([
     "healthy",
@@ -124,7 +130,7 @@ test("a connected agent has the worst state of its components", () => {
   ]);
 });
 
-test("only the middle of a long run of commands without an alert is hidden", () => {
+test("collapses only the middle of a long run of commands without alerts", () => {
   const run = (length: number) => Array.from({ length }, () => ({ findings: [] }));
   const hidden = hiddenRuns([...run(30), { findings: [0] }, ...run(31)]);
 

@@ -1,9 +1,9 @@
-/** Requests to the aggregator. */
+/** The aggregator API client. */
 import { signal } from "@preact/signals";
 import { basePath } from "../url";
 import type { ErrorResponse } from "./types";
 
-/** Reason why a request failed, as the aggregator describes it. */
+/** A failed request, with the aggregator's error message and hint. */
 export class RequestError extends Error {
   constructor(
     readonly status: number,
@@ -18,7 +18,7 @@ export class RequestError extends Error {
 /** When the aggregator stopped responding, or `null`. */
 export const unavailableSince = signal<number | null>(null);
 
-/** Becomes true when the aggregator rejects a request because the session is not valid. */
+/** Set when the aggregator rejects a request because the session is invalid. */
 export const isSessionExpired = signal(false);
 
 /** Sends a request and returns the parsed response. Throws a `RequestError` if it fails. */
@@ -39,18 +39,18 @@ export async function request<T>(
   if (response.ok) return (text ? JSON.parse(text) : null) as T;
 
   if (response.status === 401) isSessionExpired.value = true;
-  throw errorOf(response.status, text);
+  throw parseError(response.status, text);
 }
 
-/** Counts the changes made in this tab. Incrementing it makes all components reload their data. */
+/** Increment this to make all components refetch their data, such as after a write. */
 export const revision = signal(0);
 
-/** Why the last change failed. */
+/** The error message from the last failed write request. */
 export const changeError = signal("");
 
-/** Sends a change. Returns `null` if it failed; the page then shows the reason. */
+/** Sends a write request. On failure, displays "Failed to {action}" and returns `null`. */
 export async function change<T>(
-  what: string,
+  action: string,
   method: string,
   path: string,
   body?: unknown,
@@ -61,22 +61,22 @@ export async function change<T>(
     revision.value++;
     return response ?? ({} as T);
   } catch (error) {
-    changeError.value = `Failed to ${what}: ${reasonOf(error)}`;
+    changeError.value = `Failed to ${action}: ${errorMessage(error)}`;
     return null;
   }
 }
 
-/** Returns why a request failed, and what to do. */
-export function reasonOf(error: unknown): string {
+/** Formats an error's message and hint for display. */
+export function errorMessage(error: unknown): string {
   return error instanceof RequestError ? `${error.message} ${error.hint}` : String(error);
 }
 
-/** When possibly stale data was last loaded because no leader responded, or `null`. */
+/** When the client last fell back to a stale read because no leader responded, or `null`. */
 export const staleAt = signal<number | null>(null);
 
 /**
- * Loads a path. If the cluster has no leader, it repeats the request and accepts the possibly stale
- * state of the node that responds. A banner then warns of that.
+ * Fetches a path. If the cluster has no leader, falls back to a stale read from the connected
+ * member and shows a warning banner.
  */
 export async function get<T>(path: string, abort?: AbortSignal): Promise<T> {
   try {
@@ -101,38 +101,34 @@ async function send(path: string, options: RequestInit): Promise<Response> {
   } catch (error) {
     if (options.signal?.aborted) throw error;
     unavailableSince.value ??= Date.now();
-    throw new RequestError(
-      0,
-      "The aggregator does not respond.",
-      "The page retries automatically.",
-    );
+    throw new RequestError(0, "The aggregator is not responding.", "Retrying automatically.");
   }
 }
 
-/** Turns a message of the aggregator, which has no capital and no period, into a sentence. */
-export const sentence = (text: string) =>
+/** Capitalizes an aggregator message and adds a final period. */
+export const toSentence = (text: string) =>
   text && text.charAt(0).toUpperCase() + text.slice(1) + (/[.?]$/.test(text) ? "" : ".");
 
 /**
- * Converts the body of a failed response. The REST API sends an `ErrorResponse`, the
- * Alertmanager-compatible API sends a JSON string, and a proxy may send anything.
+ * Parses an error response body. The REST API sends an `ErrorResponse`, the Alertmanager-compatible
+ * API sends a JSON string, and a proxy may send anything.
  */
-function errorOf(status: number, text: string): RequestError {
+function parseError(status: number, text: string): RequestError {
   try {
-    const document: ErrorResponse | string = JSON.parse(text);
-    if (typeof document === "string") return new RequestError(status, sentence(document), "");
+    const body: ErrorResponse | string = JSON.parse(text);
+    if (typeof body === "string") return new RequestError(status, toSentence(body), "");
     return new RequestError(
       status,
-      sentence(document.error.message),
-      sentence(document.error.hint),
-      document.error.code,
+      toSentence(body.error.message),
+      toSentence(body.error.hint),
+      body.error.code,
     );
   } catch {
     return new RequestError(status, `The server responded with status ${status}.`, "");
   }
 }
 
-/** Builds a query. Empty parameters are left out, lists are repeated. */
+/** Appends a query string to `path`, omitting empty values and repeating the name for arrays. */
 export function query(
   path: string,
   params: Record<string, string | number | boolean | string[] | undefined>,

@@ -1,10 +1,10 @@
-/** What all pages show of an incident, and the search for its findings. */
-import { visible } from "../format";
-import { labelOf, PRIORITIES } from "./alerts";
+/** Incident display helpers and finding lookup. */
+import { sanitize } from "../format";
+import { PRIORITIES, shortRuleName } from "./alerts";
 import { get, query } from "./client";
 import type { Classification, Finding, Findings, Incident } from "./types";
 
-/** The words for each verdict. They follow "resolved as". */
+/** Verdict labels, worded to follow "resolved as". */
 export const VERDICTS: Record<Classification, string> = {
   true_positive: "attack",
   benign: "expected",
@@ -12,36 +12,36 @@ export const VERDICTS: Record<Classification, string> = {
 };
 
 export const EXPIRED_EXPLANATION =
-  "An expired incident has left the queue without a decision, because its sender had more incidents than the cluster keeps for one sender.";
+  "An expired incident was removed from the queue without triage because its sender exceeded the incident quota.";
 
 /** Returns whether an incident has left the queue. */
 export function isClosed({ status }: Pick<Incident, "status">): boolean {
   return status === "resolved" || status === "expired";
 }
 
-/** Returns whether an incident is open but not in the queue, because it has no warning. */
-export function needsNoDecision({ status, priority }: Incident): boolean {
+/** Returns whether an incident is open but not queued because its priority is below warning. */
+export function isBelowTriageThreshold({ status, priority }: Incident): boolean {
   return status === "open" && PRIORITIES.indexOf(priority) > PRIORITIES.indexOf("Warning");
 }
 
-/** Describes a status together with its verdict, such as `open` or `resolved as attack`. */
+/** Formats a status and verdict, such as `open` or `resolved as attack`. */
 export function statusText(status: string, classification: Classification | null): string {
   return classification ? `${status} as ${VERDICTS[classification]}` : status;
 }
 
-/** Lists the rules of an incident in one line, in the order of their first alerts. */
-export function ruleChainOf({ rules }: Pick<Incident, "rules">): string {
-  return rules.map(({ name }) => visible(labelOf(name))).join(" › ");
+/** Lists an incident's rules on one line, in the order they first fired. */
+export function ruleChain({ rules }: Pick<Incident, "rules">): string {
+  return rules.map(({ name }) => sanitize(shortRuleName(name))).join(" › ");
 }
 
-/** The most incidents in one search. With more, the URL could be too long for a proxy. */
-const SEARCHED_INCIDENTS_MAX = 80;
+/** The maximum number of incidents per search, to keep the URL short enough for proxies. */
+const BATCH_SIZE_MAX = 80;
 
 /**
- * Returns findings of these incidents, at most `search.limit` of them. `isComplete` is false if
- * there are more, or if a part of the history was not searched.
+ * Fetches up to `search.limit` findings for the incidents. `isComplete` is false if the results
+ * were truncated or part of the history wasn't searched.
  */
-export async function findingsOf(
+export async function fetchFindings(
   incidents: { id: string }[],
   search: { limit: number; rule?: string },
   abort?: AbortSignal,
@@ -49,11 +49,11 @@ export async function findingsOf(
   const findings: Finding[] = [];
   let isComplete = true;
 
-  for (let start = 0; start < incidents.length; start += SEARCHED_INCIDENTS_MAX) {
+  for (let start = 0; start < incidents.length; start += BATCH_SIZE_MAX) {
     const limit = search.limit - findings.length;
     if (limit === 0) return { findings, isComplete: false };
 
-    const ids = incidents.slice(start, start + SEARCHED_INCIDENTS_MAX).map(({ id }) => id);
+    const ids = incidents.slice(start, start + BATCH_SIZE_MAX).map(({ id }) => id);
     const condition = `incident in (${ids.join(",")})`;
     const page = await get<Findings>(query("/v1/findings", { ...search, condition, limit }), abort);
     findings.push(...page.findings);

@@ -1,4 +1,4 @@
-/** Lists that load page by page. New rows are held back, so nothing moves under the pointer. */
+/** Paginated lists. New rows are held back so that nothing moves under the pointer. */
 import { useEffect, useRef, useState } from "preact/hooks";
 import { get } from "./client";
 import { type Data, useData } from "./data";
@@ -12,18 +12,17 @@ export interface Pages<T, P> extends Data<P> {
   /** Rows that arrived after the list was loaded. They are held back until `showNew` is called. */
   fresh: T[];
   showNew: () => void;
-  /** Loads the next page. */
-  more: () => void;
-  /** Whether all rows of the time range are loaded. */
+  loadMore: () => void;
+  /** Whether all rows in the time range are loaded. */
   isComplete: boolean;
 }
 
-const PAGE_ROWS = 200;
-/** The number of newest rows that each refresh loads. If all are new, they replace the list. */
+const PAGE_SIZE = 200;
+/** The number of recent rows fetched per poll. If all of them are new, they replace the list. */
 export const RECENT_ROWS = 50;
 const REFRESH_MS = 10_000;
 const FOLLOW_MS = 1_000;
-/** The most rows that the browser keeps. To see further rows, the user narrows the time range. */
+/** The maximum number of rows kept in memory. To see more, the user must narrow the time range. */
 const ROWS_MAX = 100_000;
 
 interface List<T> {
@@ -33,74 +32,71 @@ interface List<T> {
 }
 
 /**
- * Loads a list page by page and refreshes its newest rows. `path` must already have a query. With
- * `isFollowed`, new rows are shown at once. Otherwise they wait in `fresh` until `showNew` is
- * called.
+ * Loads a paginated list and polls for its newest rows. `path` must include a query string. New
+ * rows appear immediately if `isFollowing` is set, and are held in `fresh` otherwise.
  */
 export function usePages<T, P extends Page>(
   path: string,
-  rowsOf: (page: P) => T[],
-  keyOf: (row: T) => string,
-  isFollowed: boolean,
+  getRows: (page: P) => T[],
+  getKey: (row: T) => string,
+  isFollowing: boolean,
 ): Pages<T, P> {
-  const pagePath = `${path}&limit=${PAGE_ROWS}`;
+  const pagePath = `${path}&limit=${PAGE_SIZE}`;
   const first = useData<P>(pagePath);
   const [list, setList] = useState<List<T>>({ path: "", rows: [], cursor: null });
   const isLoading = useRef(false);
 
-  // A second request polls the newest rows, once the first page of this path is in the list.
+  // Start polling once the first page for this path has loaded.
   const recentPath = list.path === path ? `${path}&limit=${RECENT_ROWS}` : null;
-  const recent = useData<P>(recentPath, isFollowed ? FOLLOW_MS : REFRESH_MS);
+  const recent = useData<P>(recentPath, isFollowing ? FOLLOW_MS : REFRESH_MS);
   const latest =
-    recentPath && recent.value && recent.loadedPath === recentPath ? rowsOf(recent.value) : [];
+    recentPath && recent.value && recent.loadedPath === recentPath ? getRows(recent.value) : [];
 
   // The first page of a new path replaces the list. All other responses update rows in place.
   useEffect(() => {
     if (!first.value || first.loadedPath !== pagePath) return;
     const { next_cursor } = first.value;
-    const rows = rowsOf(first.value);
+    const rows = getRows(first.value);
     setList((old) =>
-      old.path === path ? update(old, rows, keyOf) : { path, rows, cursor: next_cursor },
+      old.path === path ? updateRows(old, rows, getKey) : { path, rows, cursor: next_cursor },
     );
   }, [first.value, path]);
-  useEffect(() => setList((old) => update(old, latest, keyOf)), [recent.value]);
+  useEffect(() => setList((old) => updateRows(old, latest, getKey)), [recent.value]);
 
-  // Fresh rows are the newest rows that are not in the list yet. `showNew` adds them at the top.
-  const known = new Set(list.rows.map(keyOf));
-  const fresh = latest.filter((row) => !known.has(keyOf(row)));
+  const loadedKeys = new Set(list.rows.map(getKey));
+  const fresh = latest.filter((row) => !loadedKeys.has(getKey(row)));
   const showNew = () => {
-    // If all polled rows are new, further new rows may lie between them and the list.
+    // If every polled row is new, there may be a gap between them and the existing rows.
     const mayHaveGap = fresh.length >= RECENT_ROWS;
     const isFull = list.rows.length >= ROWS_MAX;
     if (!mayHaveGap && !isFull)
       return setList((old) => ({ ...old, rows: [...fresh, ...old.rows] }));
-    // Start a new list with only the fresh rows.
+    // Start over to avoid leaving a gap or exceeding `ROWS_MAX`.
     setList({ path, rows: fresh, cursor: recent.value?.next_cursor ?? null });
   };
 
-  // Fresh rows are shown without being asked for if the list is followed or empty.
-  const showsNewAtOnce =
-    recentPath !== null && (isFollowed || list.rows.length === 0) && fresh.length > 0;
+  const shouldShowNew =
+    recentPath !== null && (isFollowing || list.rows.length === 0) && fresh.length > 0;
   useEffect(() => {
-    if (showsNewAtOnce) showNew();
-  }, [showsNewAtOnce]);
+    if (shouldShowNew) showNew();
+  }, [shouldShowNew]);
 
-  // Appends the next page. The page is discarded if the cursor has changed during the request.
-  const more = async () => {
+  // Discards the response if the cursor changed while the request was in flight.
+  const loadMore = async () => {
     const { cursor } = list;
     if (isLoading.current || !cursor || list.path !== path || list.rows.length >= ROWS_MAX) return;
 
     isLoading.current = true;
     try {
       const page = await get<P>(`${pagePath}&cursor=${encodeURIComponent(cursor)}`);
-      const added = rowsOf(page).filter((row) => !known.has(keyOf(row)));
+      const added = getRows(page).filter((row) => !loadedKeys.has(getKey(row)));
       setList((old) =>
         old.cursor === cursor
           ? { path, rows: [...old.rows, ...added], cursor: page.next_cursor }
           : old,
       );
     } catch {
-      // The next scroll tries again, and a banner says that the aggregator does not respond.
+      // The next scroll retries, and a banner already reports an unreachable aggregator.
     } finally {
       isLoading.current = false;
     }
@@ -112,14 +108,14 @@ export function usePages<T, P extends Page>(
     rows: list.rows,
     fresh,
     showNew,
-    more,
+    loadMore,
     isComplete: list.cursor === null,
   };
 }
 
 /** Replaces changed rows in place. */
-function update<T>(list: List<T>, changed: T[], keyOf: (row: T) => string): List<T> {
+function updateRows<T>(list: List<T>, changed: T[], getKey: (row: T) => string): List<T> {
   if (changed.length === 0) return list;
-  const rows = new Map(changed.map((row) => [keyOf(row), row]));
-  return { ...list, rows: list.rows.map((row) => rows.get(keyOf(row)) ?? row) };
+  const rows = new Map(changed.map((row) => [getKey(row), row]));
+  return { ...list, rows: list.rows.map((row) => rows.get(getKey(row)) ?? row) };
 }

@@ -1,10 +1,10 @@
-/** The user, and what the role permits. */
+/** The current user's session and permissions. */
 import { signal } from "@preact/signals";
 import { get, isSessionExpired, RequestError, request, revision } from "./client";
 import type { Session } from "./types";
 
-/** Each permission with the lowest role that has it. */
-const ROLES = {
+/** The minimum role for each permission. */
+const REQUIRED_ROLES = {
   silence: "analyst",
   acknowledge: "analyst",
   search_activity: "analyst",
@@ -16,9 +16,9 @@ const ROLES = {
   backup: "admin",
 };
 
-export type Permission = keyof typeof ROLES;
+export type Permission = keyof typeof REQUIRED_ROLES;
 
-/** `undefined` until the aggregator has responded, `null` if nobody is logged in. */
+/** `undefined` until the aggregator responds, and `null` when logged out. */
 export const session = signal<Session | null | undefined>(undefined);
 
 export async function loadSession(): Promise<void> {
@@ -36,13 +36,13 @@ export async function logOut({ everywhere }: { everywhere: boolean }): Promise<v
   session.value = null;
 }
 
-export function may(permission: Permission): boolean {
+export function can(permission: Permission): boolean {
   return session.value?.permissions.includes(permission) ?? false;
 }
 
-/** Returns the tooltip for an action that the user may not perform, or `undefined` if allowed. */
+/** Returns a tooltip that explains the missing permission, or `undefined` if the user has it. */
 export function missingPermission(permission: Permission): string | undefined {
-  if (may(permission)) return undefined;
-  const role = ROLES[permission];
-  return `Requires the role ${role}. You have the role ${session.value?.role ?? "viewer"}.`;
+  if (can(permission)) return undefined;
+  const role = REQUIRED_ROLES[permission];
+  return `Requires the ${role} role. Your role is ${session.value?.role ?? "viewer"}.`;
 }

@@ -1,4 +1,4 @@
-/** The status of the cluster, which the header loads for all parts of a page. */
+/** The cluster status, fetched by the header and shared with other components. */
 import { signal } from "@preact/signals";
 import type { Status } from "./types";
 

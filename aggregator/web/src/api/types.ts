@@ -1,4 +1,4 @@
-/** Types of the REST API, from the OpenAPI document of the aggregator. */
+/** REST API types, generated from the aggregator's OpenAPI document. */
 import type { components } from "./schema";
 
 type Schemas = components["schemas"];
@@ -81,12 +81,12 @@ export type Tokens = Schemas["Tokens"];
 export type User = Schemas["User"];
 export type Users = Schemas["Users"];
 
-/** Silences have the format of Alertmanager, whose API is not part of the document. */
+/** Silences use the Alertmanager API, which the OpenAPI document doesn't cover. */
 export interface Silence {
   id: string;
   status: { state: "pending" | "active" | "expired" };
   matchers: { text: string }[];
-  /** The matchers as a sentence. */
+  /** A plain-English summary of the matchers. */
   description: string;
   startsAt: string;
   endsAt: string;
@@ -94,6 +94,6 @@ export interface Silence {
   comment: string;
   /** Number of silenced alerts. */
   alerts: number;
-  /** Durations such as `1day` and `2h`. */
+  /** Both fields are durations, such as `1day` and `2h`. */
   recurrence?: { every: string; duration: string };
 }

@@ -1,15 +1,10 @@
-/** Banners above every page: no connection, no leader, stale data, and a change that failed. */
+/** Global banners for connection loss, leader loss, stale data and failed writes. */
 import { changeError, revision, staleAt, unavailableSince } from "../api/client";
 import { clusterStatus } from "../api/status";
 import { clock } from "../format";
 import { href } from "../url";
 import { Notice } from "./states";
 
-/**
- * Shows notices about an unavailable aggregator or leader, and about a change that failed.
- * Incrementing `revision` makes all components load their data again. `unavailableSince`, `staleAt`
- * and `changeError` are signals that the API client sets.
- */
 export function Banners() {
   const status = clusterStatus.value;
   return (
@@ -17,8 +12,8 @@ export function Banners() {
       {unavailableSince.value !== null && (
         <Notice>
           <p>
-            <b>The aggregator is not responding since {clock(unavailableSince.value)}.</b> Data
-            shown is from that time. Retrying.
+            <b>The aggregator stopped responding at {clock(unavailableSince.value)}.</b> Showing the
+            last known data. Retrying…
           </p>
           <button type="button" class="link" onClick={() => revision.value++}>
             Retry now
@@ -28,8 +23,8 @@ export function Banners() {
       {status && status.leader === null && (
         <Notice>
           <p>
-            <b>The cluster has no leader.</b> Read-only until a majority of its members is available:
-            incidents cannot be decided, and alerts cannot be silenced.
+            <b>The cluster has no leader.</b> It is read-only until a majority of members are
+            available, so you can't triage incidents or silence alerts.
           </p>
           <a href={href("/cluster")}>Cluster</a>
         </Notice>
@@ -37,8 +32,7 @@ export function Banners() {
       {staleAt.value !== null && status?.leader !== null && (
         <Notice>
           <p>
-            <b>The leader did not respond at {clock(staleAt.value)}.</b> Data shown may be out of
-            date.
+            <b>The leader did not respond at {clock(staleAt.value)}.</b> Data may be out of date.
           </p>
           <button
             type="button"

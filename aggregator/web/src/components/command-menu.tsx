@@ -1,13 +1,13 @@
-/** The menu that `Ctrl K` opens. It finds pages, hosts, rules and commands by name. */
+/** The `Ctrl K` command menu, which searches pages, hosts, rules and commands by name. */
 import { signal } from "@preact/signals";
 import { useEffect, useLayoutEffect, useRef, useState } from "preact/hooks";
 import { useData } from "../api/data";
 import type { Facets } from "../api/types";
 import { equals } from "../condition";
-import { toggleUtc, visible } from "../format";
+import { sanitize, toggleUtc } from "../format";
 import { PAGES } from "../pages";
 import { link, navigate } from "../url";
-import { areShortcutsShown } from "./shortcuts";
+import { isHelpOpen } from "./shortcuts";
 import "./command-menu.css";
 
 export const isCommandMenuOpen = signal(false);
@@ -18,7 +18,7 @@ interface Command {
   run: () => void;
 }
 
-const SHOWN_MAX = 12;
+const RESULTS_MAX = 12;
 
 export function CommandMenu() {
   useEffect(() => {
@@ -30,11 +30,11 @@ export function CommandMenu() {
     addEventListener("keydown", open);
     return () => removeEventListener("keydown", open);
   }, []);
-  return isCommandMenuOpen.value ? <Palette /> : null;
+  return isCommandMenuOpen.value ? <CommandDialog /> : null;
 }
 
-/** The "Go to" dialog: lists the commands that contain all typed words, and runs the chosen one. */
-function Palette() {
+/** The "Go to" dialog, which lists the commands that match every search term. */
+function CommandDialog() {
   const dialog = useRef<HTMLDialogElement>(null);
   const [text, setText] = useState("");
   const [selected, select] = useState(0);
@@ -44,7 +44,7 @@ function Palette() {
   const commands = useCommands().filter(({ name, kind }) =>
     words.every((word) => `${kind} ${name}`.toLowerCase().includes(word)),
   );
-  const shown = commands.slice(0, SHOWN_MAX);
+  const results = commands.slice(0, RESULTS_MAX);
 
   const close = () => {
     dialog.current?.close();
@@ -62,7 +62,7 @@ function Palette() {
         aria-label="Page, host, rule or command"
         aria-expanded="true"
         aria-controls="commands"
-        aria-activedescendant={shown.length > 0 ? `command-${selected}` : undefined}
+        aria-activedescendant={results.length > 0 ? `command-${selected}` : undefined}
         placeholder="Page, host, rule or command"
         value={text}
         onInput={(event) => {
@@ -71,14 +71,14 @@ function Palette() {
         }}
         onKeyDown={(event) => {
           const step = { ArrowDown: 1, ArrowUp: -1 }[event.key];
-          if (step) select((selected + step + shown.length) % Math.max(1, shown.length));
-          else if (event.key === "Enter") run(shown[selected]);
+          if (step) select((selected + step + results.length) % Math.max(1, results.length));
+          else if (event.key === "Enter") run(results[selected]);
           else return;
           event.preventDefault();
         }}
       />
       <ul role="listbox" id="commands" aria-label="Results">
-        {shown.map((command, index) => (
+        {results.map((command, index) => (
           <li
             key={command.kind + command.name}
             role="option"
@@ -86,11 +86,11 @@ function Palette() {
             aria-selected={index === selected}
             onClick={() => run(command)}
           >
-            {visible(command.name)} <span class="dim">{command.kind}</span>
+            {sanitize(command.name)} <span class="dim">{command.kind}</span>
           </li>
         ))}
       </ul>
-      {shown.length === 0 && <p class="dim">Nothing found</p>}
+      {results.length === 0 && <p class="dim">No results</p>}
     </dialog>
   );
 }
@@ -107,7 +107,7 @@ function useCommands(): Command[] {
     ...PAGES.map(({ name, path }) => goTo("page", name, path)),
     ...facets.flatMap(({ field, values }) =>
       values.map(({ value }) =>
-        goTo(`alerts of ${field}`, value, link("/alerts", { q: equals(field, value) })),
+        goTo(`alerts by ${field}`, value, link("/alerts", { q: equals(field, value) })),
       ),
     ),
     { kind: "command", name: "Switch between UTC and local time", run: toggleUtc },
@@ -115,7 +115,7 @@ function useCommands(): Command[] {
       kind: "command",
       name: "Show keyboard shortcuts",
       run: () => {
-        areShortcutsShown.value = true;
+        isHelpOpen.value = true;
       },
     },
     goTo("command", "New silence", "/silences"),

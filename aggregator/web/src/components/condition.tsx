@@ -1,4 +1,4 @@
-/** The condition field: highlights, completes and checks a condition, and keeps it in the URL. */
+/** The condition field, with syntax highlighting, autocomplete, validation and URL syncing. */
 import { useEffect, useRef, useState } from "preact/hooks";
 import { get, query, request } from "../api/client";
 import { useData } from "../api/data";
@@ -11,14 +11,14 @@ import {
   type Token,
   tokenize,
 } from "../condition";
-import { count, visible } from "../format";
+import { count, sanitize } from "../format";
 import { useKeys } from "../keys";
 import { param, setParams, timeRange } from "../url";
 import "./condition.css";
 
-/** The condition is checked and applied this long after the last key press. */
-const TYPING_MS = 250;
-/** The number of recent conditions that are stored. Arrow up lists them in an empty field. */
+/** How long to wait after the last keystroke before validating and applying the condition. */
+const DEBOUNCE_MS = 250;
+/** The number of recent conditions to keep. Pressing Up in an empty field lists them. */
 const RECENT_MAX = 50;
 const SUGGESTIONS_MAX = 8;
 
@@ -30,51 +30,48 @@ interface Suggestion {
 }
 
 /**
- * The input for a condition. An `<input>` cannot colour its text, so a highlighted copy of the text
- * is drawn in the same place. `error` is why the server has rejected the search, while `errors` are
- * found during typing.
+ * An `<input>` can't color its text, so the input is transparent and sits on top of a highlighted
+ * copy. `error` is the server's reason for rejecting the search, as opposed to validation errors
+ * found while typing.
  */
 export function ConditionField({ hint, error: requestError }: { hint?: string; error?: string }) {
   const input = useRef<HTMLInputElement>(null);
-  const highlighted = useRef<HTMLDivElement>(null);
-  // `applied` is the condition in the URL, and `text` is what the input contains now.
+  const backdrop = useRef<HTMLDivElement>(null);
   const applied = param("q");
   const [text, setText] = useState(applied);
   const [errors, setErrors] = useState<ConditionError[]>([]);
-  // The list of suggestions is closed while `caret` is null.
+  // The suggestion list is closed while `caret` is null.
   const [caret, setCaret] = useState<number | null>(null);
   // The index of the highlighted suggestion, or -1 if none is highlighted.
   const [selected, select] = useState(-1);
-  // The names of the fields are loaded only after the input has had the focus.
-  const [hasHadFocus, setHadFocus] = useState(false);
-  const fields = useData<Fields>(hasHadFocus ? "/v1/fields" : null).value?.fields ?? [];
+  // Field names are loaded lazily, on first focus.
+  const [wasFocused, setWasFocused] = useState(false);
+  const fields = useData<Fields>(wasFocused ? "/v1/fields" : null).value?.fields ?? [];
   const suggestions = useSuggestions(text, caret, fields);
   const isOpen = suggestions.length > 0;
 
   useEffect(() => setText(applied), [applied]);
-  // A changed text is applied when the user pauses in typing.
   useEffect(() => {
     if (text === applied) return setErrors([]);
-    const timer = setTimeout(() => apply({ isFinal: false }), TYPING_MS);
+    const timer = setTimeout(() => apply({ isFinal: false }), DEBOUNCE_MS);
     return () => clearTimeout(timer);
   }, [text, applied]);
   useKeys({ "/": () => input.current?.focus() });
 
-  // Puts a valid condition into the URL. `isFinal` means that the user pressed Enter.
+  // Writes the condition to the URL if it's valid. `isFinal` is set when the user presses Enter.
   const apply = async ({ isFinal }: { isFinal: boolean }) => {
-    const found = text.trim() ? await check(text) : [];
-    if (input.current?.value !== text) return; // The user has typed on during the check.
-    setErrors(found);
-    if (found.length > 0) return;
+    const newErrors = text.trim() ? await validate(text) : [];
+    if (input.current?.value !== text) return; // The user kept typing during validation.
+    setErrors(newErrors);
+    if (newErrors.length > 0) return;
 
-    // Only a final condition is added to the recent ones, and gets its own step for the Back
-    // button.
-    if (isFinal) remember(text.trim());
-    const replacesHistory = !isFinal;
-    if (text.trim() !== applied) setParams({ q: text.trim() || null }, replacesHistory);
+    // Keep partially typed conditions out of the recent list and the browser history.
+    if (isFinal) saveRecent(text.trim());
+    const replaceHistory = !isFinal;
+    if (text.trim() !== applied) setParams({ q: text.trim() || null }, replaceHistory);
   };
 
-  // Replaces the word before the caret by a suggestion.
+  // Replaces the word before the caret with a suggestion.
   const accept = (suggestion: Suggestion) => {
     const { from } = completionAt(text, caret ?? text.length);
     const before = text.slice(0, from) + suggestion.insert;
@@ -90,7 +87,6 @@ export function ConditionField({ hint, error: requestError }: { hint?: string; e
   const onKeyDown = (event: KeyboardEvent) => {
     const chosen = suggestions[selected];
     if (isOpen && (event.key === "ArrowDown" || event.key === "ArrowUp")) {
-      // `selected` is -1 until a suggestion is highlighted.
       const previous = selected > 0 ? selected - 1 : suggestions.length - 1;
       select(event.key === "ArrowDown" ? (selected + 1) % suggestions.length : previous);
     } else if (isOpen && event.key === "Tab" && !event.shiftKey) {
@@ -104,7 +100,7 @@ export function ConditionField({ hint, error: requestError }: { hint?: string; e
       if (isOpen) setCaret(null);
       else input.current?.blur();
     } else if ((event.key === " " && event.ctrlKey) || (event.key === "ArrowUp" && !text)) {
-      // These keys open the list of suggestions.
+      // Open the suggestion list.
       setCaret(input.current?.selectionStart ?? 0);
     } else {
       return;
@@ -116,9 +112,12 @@ export function ConditionField({ hint, error: requestError }: { hint?: string; e
 
   return (
     <div class={error || requestError ? "condition invalid" : "condition"}>
-      <div class="highlighted" ref={highlighted} aria-hidden="true">
+      <div class="highlighted" ref={backdrop} aria-hidden="true">
         {tokenize(text).map((token) => (
-          <span key={token.from} class={error && overlaps(token, error) ? "wrong" : token.kind}>
+          <span
+            key={token.from}
+            class={error && overlaps(token, error) ? "invalid-token" : token.kind}
+          >
             {token.text}
           </span>
         ))}
@@ -144,13 +143,13 @@ export function ConditionField({ hint, error: requestError }: { hint?: string; e
         }}
         onPaste={pasteAsOneLine}
         onKeyDown={onKeyDown}
-        onScroll={(event) => highlighted.current?.scrollTo(event.currentTarget.scrollLeft, 0)}
-        onFocus={() => setHadFocus(true)}
+        onScroll={(event) => backdrop.current?.scrollTo(event.currentTarget.scrollLeft, 0)}
+        onFocus={() => setWasFocused(true)}
         onBlur={() => setCaret(null)}
       />
       <span class="hint">{hint ?? (text ? "" : <kbd>/</kbd>)}</span>
       {isOpen && <Suggestions items={suggestions} selected={selected} accept={accept} />}
-      {error && !isOpen && <Problem error={error} text={text} setText={setText} />}
+      {error && !isOpen && <ValidationError error={error} text={text} setText={setText} />}
       {!error && requestError && !isOpen && <p class="problem">{requestError}</p>}
     </div>
   );
@@ -170,8 +169,8 @@ function pasteAsOneLine(event: ClipboardEvent): void {
 }
 
 /**
- * The list of suggestions below the input. `mousedown` is prevented so that the input keeps the
- * focus: losing it would close the list before the click arrives.
+ * The suggestion dropdown. It cancels `mousedown` to keep focus in the input, because a blur would
+ * close the list before the click fires.
  */
 function Suggestions({
   items,
@@ -194,7 +193,7 @@ function Suggestions({
             onMouseDown={(event) => event.preventDefault()}
             onClick={() => accept(item)}
           >
-            <span class="mono">{visible(item.text)}</span>
+            <span class="mono">{sanitize(item.text)}</span>
             <span class="dim">{item.type}</span>
             <span class="quiet">{item.description}</span>
           </li>
@@ -216,7 +215,7 @@ function Suggestions({
   );
 }
 
-function Problem({
+function ValidationError({
   error,
   text,
   setText,
@@ -229,7 +228,7 @@ function Problem({
     setText(text.slice(0, error.from) + name + text.slice(error.to));
   return (
     <p class="problem" role="alert">
-      <b>{visible(error.message)}</b> {visible(error.hint)}{" "}
+      <b>{sanitize(error.message)}</b> {sanitize(error.hint)}{" "}
       {error.suggestions.map((name) => (
         <button key={name} type="button" class="link" onClick={() => replace(name)}>
           {name}
@@ -239,46 +238,49 @@ function Problem({
   );
 }
 
-async function check(condition: string): Promise<ConditionError[]> {
+async function validate(condition: string): Promise<ConditionError[]> {
   try {
     return (await request<ConditionCheck>("POST", "/v1/conditions/check", { condition })).errors;
   } catch {
-    return []; // the search itself reports the error
+    return []; // The search request will report the error.
   }
 }
 
-function recent(): string[] {
+function loadRecent(): string[] {
   return JSON.parse(localStorage.getItem("conditions") ?? "[]");
 }
 
-function remember(condition: string): void {
+function saveRecent(condition: string): void {
   if (!condition) return;
-  const others = recent().filter((known) => known !== condition);
+  const others = loadRecent().filter((entry) => entry !== condition);
   localStorage.setItem("conditions", JSON.stringify([condition, ...others].slice(0, RECENT_MAX)));
 }
 
 /** Returns the suggestions for the text at the caret, or none if `caret` is `null`. */
 function useSuggestions(text: string, caret: number | null, fields: Field[]): Suggestion[] {
   const completion = caret === null ? null : completionAt(text, caret);
-  const values = useValues(completion?.kind === "value" ? completion : null);
+  const values = useValueSuggestions(completion?.kind === "value" ? completion : null);
   const recentAlerts = useData<Alerts>(completion && "/v1/alerts?limit=200").value?.alerts ?? [];
 
   if (!completion) return [];
-  if (!text) return recent().map((condition) => ({ text: condition, insert: condition }));
+  if (!text) return loadRecent().map((condition) => ({ text: condition, insert: condition }));
   if (completion.kind === "value") return values;
   if (completion.kind === "field" && completion.prefix.length < 2) return [];
 
-  const all = completion.kind === "field" ? fields.map(fieldSuggestion) : words(completion, fields);
+  const all =
+    completion.kind === "field"
+      ? fields.map(fieldSuggestion)
+      : syntaxSuggestions(completion, fields);
   const matching = all.filter(
     (item) => item.text.includes(completion.prefix) && item.text !== completion.prefix,
   );
 
-  // Names that start with the typed text come first, then the fields that recent alerts use most.
+  // Rank prefix matches first, then the fields that are most common in recent alerts.
   const startsWith = (item: Suggestion) => Number(item.text.startsWith(completion.prefix));
-  const uses = ({ text }: Suggestion) =>
+  const usage = ({ text }: Suggestion) =>
     recentAlerts.filter((alert) => text in alert || text in alert.output_fields).length;
   return matching
-    .sort((left, right) => startsWith(right) - startsWith(left) || uses(right) - uses(left))
+    .sort((left, right) => startsWith(right) - startsWith(left) || usage(right) - usage(left))
     .slice(0, SUGGESTIONS_MAX);
 }
 
@@ -286,18 +288,18 @@ function fieldSuggestion({ name, type, description }: Field): Suggestion {
   return { text: name, insert: `${name} `, type, description };
 }
 
-/** Suggests the operators for the type of a field, or the keywords that join two terms. */
-function words({ kind, field }: Completion, fields: Field[]): Suggestion[] {
+/** Suggests operators for the field's type, or keywords that join two terms. */
+function syntaxSuggestions({ kind, field }: Completion, fields: Field[]): Suggestion[] {
   const type = fields.find(({ name }) => name === field)?.type ?? "text";
   const names = kind === "operator" ? operatorsFor(type) : ["and", "or", "and not"];
   return names.map((name) => ({ text: name, insert: `${name} ` }));
 }
 
 /** Suggests the most frequent values of a field in the selected time range. */
-function useValues(completion: Completion | null): Suggestion[] {
+function useValueSuggestions(completion: Completion | null): Suggestion[] {
   const [values, setValues] = useState<Suggestion[]>([]);
 
-  // The part of the value that is already typed, without its opening quote.
+  // The value typed so far, without its opening quote.
   const prefix = completion?.prefix.replace(/^["']/, "") ?? "";
 
   useEffect(() => {

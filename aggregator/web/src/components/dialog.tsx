@@ -1,4 +1,4 @@
-/** A modal dialog with a form. Its buttons are part of the form. */
+/** A modal dialog that wraps its content, including the buttons, in a form. */
 import type { ComponentChildren } from "preact";
 import { useLayoutEffect, useRef } from "preact/hooks";
 import { changeError } from "../api/client";
@@ -10,24 +10,21 @@ interface Props {
   children: ComponentChildren;
 }
 
-/**
- * A modal dialog with a form. `changeError` says why the last request to change something failed;
- * it is cleared on opening, and then shown inside the dialog.
- */
+/** Clears `changeError` when it opens and displays any later error inline. */
 export function Dialog({ title, onClose, onSubmit, children }: Props) {
   const dialog = useRef<HTMLDialogElement>(null);
 
-  // A layout effect opens the dialog before the next key press, which often begins a note.
+  // Use a layout effect so that the dialog is open before the user starts typing a note.
   useLayoutEffect(() => {
     const element = dialog.current;
     changeError.value = "";
     element?.showModal();
-    // Closing the dialog returns the focus to the element that had it before.
+    // Closing the dialog restores the previous focus.
     return () => element?.close();
   }, []);
 
-  // The handler is on `cancel`, because `close` is fired later, when the next key press may already
-  // have opened another dialog.
+  // Handle `cancel` rather than `close`, which fires so late that the next keystroke may have
+  // already opened another dialog.
   return (
     <dialog ref={dialog} aria-labelledby="dialog-title" onCancel={onClose}>
       <form

@@ -1,11 +1,11 @@
-/** The facets beside the list of alerts: the most frequent values of a few fields, as filters. */
+/** The facet sidebar, which offers the top values of common alert fields as filters. */
 import { useData } from "../api/data";
 import type { Facet, Facets as FacetsType } from "../api/types";
 import { equals, excludes, withTerm } from "../condition";
-import { count, title, visible } from "../format";
+import { count, sanitize, title } from "../format";
 import { param, setParams } from "../url";
-import { alertsPath } from "./search-bar";
-import { Loaded } from "./states";
+import { searchPath } from "./search-bar";
+import { Loader } from "./states";
 import "./facets.css";
 
 const TITLES: Record<string, string> = {
@@ -22,27 +22,27 @@ const SHOWN_MAX = 5;
 
 export function Facets() {
   const facets = useData<FacetsType>(
-    alertsPath("/facets", { field: Object.keys(TITLES), top: 5 }),
+    searchPath("/facets", { field: Object.keys(TITLES), top: 5 }),
     REFRESH_MS,
   );
-  // The condition field shows why a condition is invalid.
+  // The condition field already reports invalid conditions.
   if (facets.error?.status === 404 || facets.error?.status === 400) return null;
 
   return (
-    <section class="facets" aria-label="Most frequent values">
-      <Loaded data={facets} rows={12}>
+    <section class="facets" aria-label="Top values">
+      <Loader data={facets} rows={12}>
         {(value) =>
-          mostUseful(value).map((facet) => (
-            <Values key={facet.field} facet={facet} total={value.alerts} />
+          topFacets(value).map((facet) => (
+            <FacetValues key={facet.field} facet={facet} total={value.alerts} />
           ))
         }
-      </Loaded>
+      </Loader>
     </section>
   );
 }
 
-/** Selects the fields that filter best: those that most alerts have, with more than one value. */
-function mostUseful({ facets, alerts }: FacetsType): Facet[] {
+/** Picks the best filters: fields that appear in the most alerts and have multiple values. */
+function topFacets({ facets, alerts }: FacetsType): Facet[] {
   const coverage = (facet: Facet) =>
     facet.values.reduce((sum, value) => sum + value.alerts, 0) / Math.max(1, alerts);
   return facets
@@ -52,12 +52,11 @@ function mostUseful({ facets, alerts }: FacetsType): Facet[] {
 }
 
 /**
- * Lists the values of one field with their counts. A click filters by a value or excludes it. The
- * `<i>` element is a bar for the value's share of all `total` alerts.
+ * Lists a field's values with their counts and filter buttons. The `<i>` element draws each value's
+ * share of `total` as a bar.
  */
-function Values({ facet, total }: { facet: Facet; total: number }) {
-  // Adds a term to the search condition, `q` in the URL, and closes the opened alert.
-  const apply = (term: string) => setParams({ q: withTerm(param("q"), term), open: null });
+function FacetValues({ facet, total }: { facet: Facet; total: number }) {
+  const addFilter = (term: string) => setParams({ q: withTerm(param("q"), term), open: null });
 
   return (
     <section>
@@ -70,16 +69,16 @@ function Values({ facet, total }: { facet: Facet; total: number }) {
             <button
               type="button"
               class="link value"
-              title={visible(value)}
-              onClick={() => apply(equals(facet.field, value))}
+              title={sanitize(value)}
+              onClick={() => addFilter(equals(facet.field, value))}
             >
-              {(facet.field === "tactic" ? title(value) : visible(value)) || "none"}
+              {(facet.field === "tactic" ? title(value) : sanitize(value)) || "none"}
             </button>
             <button
               type="button"
               class="link exclude"
               aria-label={`Exclude ${value}`}
-              onClick={() => apply(excludes(facet.field, value))}
+              onClick={() => addFilter(excludes(facet.field, value))}
             >
               exclude
             </button>

@@ -1,27 +1,26 @@
-/** Fields of an alert, each with its actions. */
-import { STEPS } from "../api/alerts";
+/** An alert's fields, with filter, column and copy actions. */
+import { STEPS_FIELD } from "../api/alerts";
 import type { Alert } from "../api/types";
 import { equals, excludes, withTerm } from "../condition";
-import { visible } from "../format";
+import { sanitize } from "../format";
 import { param, setParams } from "../url";
 import "./fields.css";
 
-/** Longer values are cut. Copying takes the whole value. */
-const VALUE_MAX = 400;
-/** The tooltip of a value is cut after this many characters. */
-const TOOLTIP_MAX = 4000;
+/** Longer values are truncated for display but copied in full. */
+const VALUE_LENGTH_MAX = 400;
+const TOOLTIP_LENGTH_MAX = 4000;
 /** Fields with these prefixes are listed first, in this order. */
-const FIRST = ["proc", "user", "fd", "container", "k8s"];
+const PREFIX_ORDER = ["proc", "user", "fd", "container", "k8s"];
 
-/** Returns the position of a field's prefix in `FIRST`. All other fields rank last. */
+/** Returns a field's sort rank. Fields with an unlisted prefix sort last. */
 function rank(name: string): number {
-  const position = FIRST.indexOf(name.split(".")[0] ?? "");
-  return position === -1 ? FIRST.length : position;
+  const position = PREFIX_ORDER.indexOf(name.split(".")[0] ?? "");
+  return position === -1 ? PREFIX_ORDER.length : position;
 }
 
 export function Fields({ alert }: { alert: Alert }) {
   const names = Object.keys(alert.output_fields)
-    .filter((name) => alert.output_fields[name] !== null && name !== STEPS)
+    .filter((name) => alert.output_fields[name] !== null && name !== STEPS_FIELD)
     .sort((left, right) => rank(left) - rank(right) || left.localeCompare(right));
 
   return (
@@ -38,19 +37,16 @@ export function Fields({ alert }: { alert: Alert }) {
   );
 }
 
-/**
- * One field of an alert. Its buttons change the list of alerts through the URL, in which `q` is the
- * search condition.
- */
+/** A field with buttons that update the alert list through the URL. */
 function FieldRow({ name, value }: { name: string; value: string }) {
   const columns = param("columns").split(",").filter(Boolean);
   const filter = (term: string) => setParams({ q: withTerm(param("q"), term) });
-  const shown = value.length > VALUE_MAX ? `${value.slice(0, VALUE_MAX)}…` : value;
+  const text = value.length > VALUE_LENGTH_MAX ? `${value.slice(0, VALUE_LENGTH_MAX)}…` : value;
 
   return (
     <div>
       <dt>{name}</dt>
-      <dd title={visible(value.slice(0, TOOLTIP_MAX))}>{visible(shown)}</dd>
+      <dd title={sanitize(value.slice(0, TOOLTIP_LENGTH_MAX))}>{sanitize(text)}</dd>
       <dd class="value-actions">
         <button type="button" class="link" onClick={() => filter(equals(name, value))}>
           filter

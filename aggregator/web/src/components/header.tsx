@@ -1,12 +1,12 @@
-/** The header of every page: links to the pages with their counts, the clock, and the user's menu. */
+/** The global header: navigation links with badges, the clock and the user menu. */
 import { useEffect, useLayoutEffect, useRef, useState } from "preact/hooks";
 import { useData } from "../api/data";
 import { logOut, session } from "../api/session";
 import { clusterStatus } from "../api/status";
 import type { Agents, Silence, Status } from "../api/types";
-import { dayClock, toggleUtc, visible, zoneName } from "../format";
-import { areKeysActive, toggleKeys } from "../keys";
-import { PAGES, type Page, pageOf } from "../pages";
+import { dateTime, sanitize, toggleUtc, zoneName } from "../format";
+import { areShortcutsEnabled, toggleShortcuts } from "../keys";
+import { findPage, PAGES, type Page } from "../pages";
 import { href, link, path, sharedParams } from "../url";
 import { isCommandMenuOpen } from "./command-menu";
 import { Menu } from "./menu";
@@ -18,7 +18,7 @@ export function pageLink(page: Page): string {
   return link(page.path, page.isSearch ? sharedParams() : {});
 }
 
-/** Returns a badge with the number of components that are not healthy, or `null` if all are. */
+/** Returns a badge that counts unhealthy components, or `null` if there are none. */
 function healthBadge(components: Status["components"]) {
   const unhealthy = components.filter(({ state }) => state !== "ok");
   if (unhealthy.length === 0) return null;
@@ -28,32 +28,31 @@ function healthBadge(components: Status["components"]) {
   );
   const worst = unhealthy.some(({ state }) => state === "failed") ? "failed" : "degraded";
   return (
-    <span class="n bad" title={reasons.map(visible).join("\n")}>
+    <span class="n bad" title={reasons.map(sanitize).join("\n")}>
       {unhealthy.length} {worst}
     </span>
   );
 }
 
-/** A user with a scope gets only the part of the name before the slash. */
+/** Matches on the prefix, because scoped users don't see the part of the name after the slash. */
 const isReceiver = ({ name }: Status["components"][number]) => name.split("/")[0] === "receiver";
 
-/** The bar at the top of every page: links with badges, the clock, and the menus. */
 export function Header() {
-  // Only the counts of the agents are needed, not their list.
+  // Only the counts are needed, not the agent list.
   const agents = useData<Agents>("/v1/agents?limit=1", REFRESH_MS).value;
   const silences = useData<Silence[]>("/v2/silences", REFRESH_MS).value;
   const status = useData<Status>("/v1/status", REFRESH_MS).value;
 
-  // The header is on every page, so it loads the status for all other components too.
+  // The header is on every page, so it fetches the status on behalf of other components.
   useLayoutEffect(() => {
     clusterStatus.value = status;
   }, [status]);
 
   const components = status?.components ?? [];
-  // A rejected agent delivers no alerts either.
+  // Count rejected agents as offline, since they can't deliver alerts either.
   const offline = (agents?.counts.offline ?? 0) + (agents?.counts.rejected ?? 0);
   const active = silences?.filter(({ status }) => status.state === "active").length ?? 0;
-  // The badges next to the links, by the name of the page.
+  // Keyed by page name.
   const badges: Record<string, preact.ComponentChild> = {
     Silences: active > 0 && <span class="n">{active}</span>,
     Agents: offline > 0 && <span class="n bad">{offline} offline</span>,
@@ -61,12 +60,12 @@ export function Header() {
     Cluster: healthBadge(components.filter((component) => !isReceiver(component))),
   };
 
-  const current = pageOf(path.value)?.path;
-  const pages = useRef<HTMLElement>(null);
-  // On a phone not all links fit, so the link of the current page is scrolled into view.
+  const current = findPage(path.value)?.path;
+  const nav = useRef<HTMLElement>(null);
+  // The links overflow on phones, so scroll the current one into view.
   useEffect(() => {
-    const link = pages.current?.querySelector<HTMLElement>("[aria-current]");
-    if (link) pages.current?.scrollTo({ left: link.offsetLeft - innerWidth / 2 });
+    const link = nav.current?.querySelector<HTMLElement>("[aria-current]");
+    if (link) nav.current?.scrollTo({ left: link.offsetLeft - innerWidth / 2 });
   }, [current]);
 
   return (
@@ -77,7 +76,7 @@ export function Header() {
         </svg>
         Tiercel
       </a>
-      <nav ref={pages} aria-label="Pages">
+      <nav ref={nav} aria-label="Pages">
         {PAGES.map((page) => (
           <a
             key={page.path}
@@ -109,10 +108,10 @@ function Clock() {
     <button
       type="button"
       class="plain clock"
-      title={`${new Date(now).toUTCString()}. Click or press U to switch to UTC`}
+      title={`${new Date(now).toUTCString()}. Click or press U to toggle UTC`}
       onClick={toggleUtc}
     >
-      <time dateTime={new Date(now).toISOString()}>{dayClock(now)}</time> {zoneName()}
+      <time dateTime={new Date(now).toISOString()}>{dateTime(now)}</time> {zoneName()}
     </button>
   );
 }
@@ -129,10 +128,7 @@ export function applyTheme(theme = localStorage.getItem("theme") ?? ""): void {
   else delete document.documentElement.dataset.theme;
 }
 
-/**
- * The menu with the user's name, settings and logout. Only a session of the kind "user" can be
- * ended, not one from a certificate or token. A click on a `data-close` button closes the menu.
- */
+/** Omits the logout buttons for certificate and token sessions, which can't log out. */
 function UserMenu() {
   const [theme, setTheme] = useState(localStorage.getItem("theme") ?? "");
   const { name, display_name, role, kind } = session.value ?? {
@@ -144,9 +140,9 @@ function UserMenu() {
 
   return (
     <div class="user">
-      <Menu label={visible(display_name)}>
-        {name !== display_name && <p class="dim">User {name}</p>}
-        <p class="dim">Role {role}</p>
+      <Menu label={sanitize(display_name)}>
+        {name !== display_name && <p class="dim">User: {name}</p>}
+        <p class="dim">Role: {role}</p>
         <a href={href("/admin")}>{role === "admin" ? "Users and tokens" : "Password and tokens"}</a>
         {THEMES.map(([value, label]) => (
           <button
@@ -161,7 +157,7 @@ function UserMenu() {
             {label}
           </button>
         ))}
-        <button type="button" aria-pressed={areKeysActive.value} onClick={toggleKeys}>
+        <button type="button" aria-pressed={areShortcutsEnabled.value} onClick={toggleShortcuts}>
           Single-key shortcuts
         </button>
         {kind === "user" && (

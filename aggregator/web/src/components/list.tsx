@@ -1,4 +1,4 @@
-/** A table that renders only its visible rows and is used with pointer or keyboard. */
+/** A virtualized table with pointer and keyboard navigation. */
 import type { ComponentChildren } from "preact";
 import { useEffect, useRef, useState } from "preact/hooks";
 import { useKeys } from "../keys";
@@ -8,10 +8,10 @@ export interface Column<T> {
   /** The width in pixels. A column without a width takes the remaining space. */
   width?: number;
   class?: string;
-  /** The sort order that a click on the title selects. */
+  /** The sort key to apply when the header is clicked. */
   sort?: string;
   cell: (row: T) => ComponentChildren;
-  /** Returns the whole value for the tooltip of a cell, whose text may be cut off. */
+  /** Returns the full value for the cell's tooltip, since the cell may be truncated. */
   text?: (row: T) => string;
 }
 
@@ -19,52 +19,50 @@ interface Props<T> {
   label: string;
   rows: T[];
   columns: Column<T>[];
-  keyOf: (row: T) => string;
+  getKey: (row: T) => string;
   rowClass: (row: T) => string;
-  /** Heading above a row, such as its day. Rows with the same heading share it. */
-  groupOf: (row: T) => string;
-  /** The heading that is left out if the list begins with it, such as today's date. */
+  /** Returns a row's group heading, such as its date. Consecutive rows share a heading. */
+  getGroup: (row: T) => string;
+  /** A heading to omit at the top of the list, such as today's date. */
   firstGroup: string;
   sort: string;
   isAscending: boolean;
   onSort: (sort: string) => void;
-  /** Key of the opened row. */
-  opened: string;
+  /** The key of the row whose details are open, or "". */
+  openKey: string;
   onOpen: (row: T) => void;
-  /** Called when the end comes into view. */
+  /** Called when the user scrolls near the end of the list. */
   onEnd: () => void;
-  /** Called when new rows can be added without moving others under the pointer. */
+  /** Called when new rows can be added without shifting the list under the pointer. */
   onIdleAtTop?: () => void;
 }
 
 type Item<T> = { row: T; index: number } | { heading: string };
 
-/** Rows that are rendered above and below the visible ones. */
+/** The number of extra rows to render above and below the viewport. */
 const OVERSCAN = 12;
 
-/** More rows are requested when fewer than this many are left below the view. */
+/** More rows are requested when fewer than this many remain below the viewport. */
 const PRELOAD_ROWS = 40;
 
 /**
- * A table for long lists, with keyboard navigation. Only the rows near the view are rendered.
- * `opened` is the key of the row whose details are shown, or empty. The narrow first column (class
- * `g`) draws the priority, whose name only screen readers get (class `vh`).
+ * Renders only the rows near the viewport. The narrow first column shows the priority as a bar,
+ * with a visually hidden label for screen readers.
  */
 export function List<T>(props: Props<T>) {
-  const { rows, columns, keyOf, opened, onOpen } = props;
+  const { rows, columns, getKey, openKey, onOpen } = props;
   const box = useRef<HTMLDivElement>(null);
   const [view, setView] = useState({ top: 0, height: 800 });
-  // The keyboard cursor is the key of a row, because positions change when rows are added.
+  // Track the keyboard cursor by row key, because indexes shift when rows are added.
   const [cursor, setCursor] = useState("");
 
-  // Only the items from `first` to `last` are rendered. Spacers take the place of the others.
-  // An item is a row or a heading. All have the same height in pixels, which is larger on phones.
+  // Spacers stand in for the items outside `first..last`. Rows and headings have the same height.
   const rowHeight = matchMedia("(max-width: 700px)").matches ? 40 : 28;
-  const items = withHeadings(rows, props.groupOf, props.firstGroup);
+  const items = withHeadings(rows, props.getGroup, props.firstGroup);
   const first = Math.max(0, Math.floor(view.top / rowHeight) - OVERSCAN);
   const last = Math.min(items.length, Math.ceil((view.top + view.height) / rowHeight) + OVERSCAN);
 
-  // Records the visible part, and requests more rows when the end is near.
+  // Records the viewport and requests more rows near the end of the list.
   const measure = () => {
     const element = box.current;
     if (!element) return;
@@ -74,21 +72,20 @@ export function List<T>(props: Props<T>) {
   };
   useEffect(measure, [rows.length]);
 
-  // After each render, tells the page if new rows can be added without disturbing the user.
+  // After each render, notify the page if rows can be added without disturbing the user.
   useEffect(() => {
-    // Test the parent, so that hovering over the "new rows" button also counts as use.
-    const isUsed = box.current?.parentElement?.matches(":hover, :focus-within");
-    const isIdle = box.current?.scrollTop === 0 && !isUsed;
-    if (isIdle && !opened) props.onIdleAtTop?.();
+    // Check the parent, so that hovering over the "new rows" button also counts as interaction.
+    const isInteracting = box.current?.parentElement?.matches(":hover, :focus-within");
+    const isIdle = box.current?.scrollTop === 0 && !isInteracting;
+    if (isIdle && !openKey) props.onIdleAtTop?.();
   });
 
-  // Moves the cursor to a row and scrolls it into view. If details are open, they follow the
-  // cursor.
+  // Moves the cursor to a row and scrolls it into view. An open details panel follows the cursor.
   const moveTo = (index: number) => {
     const target = Math.max(0, Math.min(rows.length - 1, index));
     const row = rows[target];
     if (!row || !box.current) return;
-    setCursor(keyOf(row));
+    setCursor(getKey(row));
 
     const item = items.findIndex((candidate) => "row" in candidate && candidate.index === target);
     // The row is visible while `scrollTop` is between these limits. The lower limit also leaves
@@ -102,20 +99,20 @@ export function List<T>(props: Props<T>) {
     requestAnimationFrame(() =>
       box.current?.querySelector<HTMLElement>(`[data-index="${target}"]`)?.focus(),
     );
-    if (opened) onOpen(row);
+    if (openKey) onOpen(row);
   };
 
-  // The index of the opened row, or else of the row with the cursor, or else 0.
+  // Prefer the open row, then the cursor row, then the first row.
   const current = Math.max(
     0,
-    rows.findIndex((row) => keyOf(row) === (opened || cursor)),
+    rows.findIndex((row) => getKey(row) === (openKey || cursor)),
   );
 
   // Returns the handler for a key that moves the cursor.
-  const step = (by: number) => () => {
-    // If the focus is outside the list, the first key press only focuses the current row.
-    const isEntering = !opened && !box.current?.contains(document.activeElement);
-    moveTo(isEntering ? current : current + by);
+  const step = (delta: number) => () => {
+    // If focus is outside the list, the first keystroke only focuses the current row.
+    const isEntering = !openKey && !box.current?.contains(document.activeElement);
+    moveTo(isEntering ? current : current + delta);
   };
   useKeys({
     j: step(1),
@@ -135,7 +132,7 @@ export function List<T>(props: Props<T>) {
       );
     }
     const { row, index } = item;
-    const key = keyOf(row);
+    const key = getKey(row);
     const priority = props.rowClass(row);
 
     return (
@@ -145,10 +142,10 @@ export function List<T>(props: Props<T>) {
         data-index={index}
         tabIndex={index === current ? 0 : -1}
         aria-rowindex={index + 2} // ARIA counts from 1, and row 1 is the header.
-        aria-selected={key === opened}
+        aria-selected={key === openKey}
         onClick={(event) => {
-          if ((event.target as Element).closest("a")) return; // the link has its own target
-          if (getSelection()?.toString()) return; // the click ended a selection of text
+          if ((event.target as Element).closest("a")) return; // Let the link handle the click.
+          if (getSelection()?.toString()) return; // The user was selecting text.
           setCursor(key);
           onOpen(row);
         }}
@@ -191,7 +188,7 @@ export function List<T>(props: Props<T>) {
                 aria-sort={column.sort === props.sort ? direction : undefined}
                 style={column.width ? { width: `${column.width}px` } : {}}
               >
-                <Title column={column} {...props} />
+                <ColumnTitle column={column} {...props} />
               </th>
             ))}
           </tr>
@@ -206,23 +203,22 @@ export function List<T>(props: Props<T>) {
   );
 }
 
-/** The title of a column. It is a button if the list can be sorted by the column. */
-function Title<T>({ column, sort, isAscending, onSort }: Props<T> & { column: Column<T> }) {
-  const { title, sort: own } = column;
-  if (!own) return <>{title}</>;
+function ColumnTitle<T>({ column, sort, isAscending, onSort }: Props<T> & { column: Column<T> }) {
+  const { title, sort: sortKey } = column;
+  if (!sortKey) return <>{title}</>;
   return (
-    <button type="button" class="link" onClick={() => onSort(own)}>
+    <button type="button" class="link" onClick={() => onSort(sortKey)}>
       {title}
-      {own === sort && (isAscending ? " ↑" : " ↓")}
+      {sortKey === sort && (isAscending ? " ↑" : " ↓")}
     </button>
   );
 }
 
-function withHeadings<T>(rows: T[], groupOf: (row: T) => string, firstGroup: string): Item<T>[] {
+function withHeadings<T>(rows: T[], getGroup: (row: T) => string, firstGroup: string): Item<T>[] {
   const items: Item<T>[] = [];
   let group = firstGroup;
   for (const [index, row] of rows.entries()) {
-    const next = groupOf(row);
+    const next = getGroup(row);
     if (next !== group) items.push({ heading: next });
     group = next;
     items.push({ row, index });

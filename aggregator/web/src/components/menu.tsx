@@ -1,12 +1,9 @@
-/** A button that opens a small panel below it. */
+/** A button with a dropdown panel. */
 import type { ComponentChildren } from "preact";
 import { useEffect, useRef } from "preact/hooks";
 import "./menu.css";
 
-/**
- * A button with a drop-down panel. A click on a link in the panel, or on an element with
- * `data-close`, closes it.
- */
+/** The panel closes when the user clicks a link or a `data-close` element inside it. */
 export function Menu({
   label,
   children,
@@ -16,7 +13,7 @@ export function Menu({
 }) {
   const details = useRef<HTMLDetailsElement>(null);
 
-  // Escape or a click outside of the menu closes the panel.
+  // Close on Escape or an outside click.
   useEffect(() => {
     const close = (event: Event) => {
       const isInside =

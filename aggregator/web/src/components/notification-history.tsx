@@ -1,4 +1,4 @@
-/** Explains who was notified of an alert, and why: the aggregator's decisions, in their order. */
+/** Explains step by step which receivers were notified about an alert, and why. */
 import { useState } from "preact/hooks";
 import { query } from "../api/client";
 import { useData } from "../api/data";
@@ -10,15 +10,15 @@ import type {
   RouteTest,
   Step,
 } from "../api/types";
-import { duration, moment, plural, visible } from "../format";
+import { duration, plural, sanitize, shortTime } from "../format";
 import { href } from "../url";
-import { Loaded } from "./states";
+import { Loader } from "./states";
 import "./notification-history.css";
 
-/** The text for each step that did not stop the notification. */
-const NOT_APPLIED: Record<string, string> = {
+/** Labels for the steps that didn't suppress the notification. */
+const PASSED_LABELS: Record<string, string> = {
   silence: "not silenced",
-  acknowledgement: "not acknowledged",
+  acknowledgment: "not acknowledged",
   inhibition: "not inhibited",
   duplicate: "not a duplicate",
   time_interval: "not muted",
@@ -26,8 +26,8 @@ const NOT_APPLIED: Record<string, string> = {
 };
 
 /**
- * Shows why an alert was notified or not, and on request how it would be routed now. If the server
- * has no history of its notifications, only the outcome of the alert is shown.
+ * Shows why an alert did or didn't trigger a notification, and optionally how it would be routed
+ * now. Falls back to the alert's outcome if the server has no notification history for it.
  */
 export function NotificationHistory({ alert, finding }: { alert: Alert; finding: Finding | null }) {
   const history = useData<AlertNotifications>(`/v1/alerts/${alert.id}/notifications`);
@@ -38,7 +38,7 @@ export function NotificationHistory({ alert, finding }: { alert: Alert; finding:
       <h2>
         {alert.outcome.kind === "notified"
           ? "Notification history"
-          : `No notification: ${reason(alert)}`}
+          : `No notification: ${suppressionReason(alert)}`}
         <button
           type="button"
           class="link"
@@ -51,28 +51,28 @@ export function NotificationHistory({ alert, finding }: { alert: Alert; finding:
       {history.error?.status === 404 ? (
         <p class="quiet">{outcomeText(alert)}</p>
       ) : (
-        <Loaded data={history}>
+        <Loader data={history}>
           {(value) => <Steps history={value} alert={alert} finding={finding} />}
-        </Loaded>
+        </Loader>
       )}
       {isTesting && <CurrentRouting id={alert.id} />}
     </section>
   );
 }
 
-function reason({ outcome }: Alert): string {
+function suppressionReason({ outcome }: Alert): string {
   return outcome.kind.replaceAll("_", " ").replace("no route", "no matching route");
 }
 
 function outcomeText({ outcome }: Alert): string {
   return outcome.kind === "notified"
     ? `Notified ${outcome.receivers.join(", ")}.`
-    : "The aggregator sent no notification for this alert.";
+    : "No notification was sent for this alert.";
 }
 
 /**
- * Lists the checks that an alert passed, the checks that decided about it, and its notifications.
- * Of the deciding checks, a route lets the alert through, and any other one suppresses it.
+ * Lists the steps that an alert passed, the steps that decided its outcome, and its notifications.
+ * Except for routing, a step that decides the outcome always suppresses the notification.
  */
 function Steps({
   history,
@@ -83,10 +83,9 @@ function Steps({
   alert: Alert;
   finding: Finding | null;
 }) {
-  // `NOT_APPLIED` has the words for each kind of check that did not stop the alert.
   const passed = history.steps
     .filter(({ decided }) => !decided)
-    .map(({ kind }) => NOT_APPLIED[kind] ?? kind);
+    .map(({ kind }) => PASSED_LABELS[kind] ?? kind);
   const otherAlerts = (finding?.alerts ?? 1) - 1;
 
   return (
@@ -102,7 +101,7 @@ function Steps({
         .map((step) => (
           <li key={step.kind}>
             <i class={step.kind === "route" ? "" : "off"}>{step.kind === "route" ? "✓" : "–"}</i>
-            <Decision step={step} />
+            <DecidingStep step={step} />
           </li>
         ))}
       {history.notifications.map((notification) => (
@@ -111,30 +110,30 @@ function Steps({
       {otherAlerts > 0 && (
         <li class="quiet">
           <i class="off">–</i>
-          <span>{`${plural(otherAlerts, "other alert")} of this finding`}</span>
+          <span>{`${plural(otherAlerts, "other alert")} in this finding`}</span>
         </li>
       )}
     </ul>
   );
 }
 
-function Decision({ step }: { step: Step }) {
-  const by = <b>{visible(step.by)}</b>;
+function DecidingStep({ step }: { step: Step }) {
+  const by = <b>{sanitize(step.by)}</b>;
   if (step.kind === "route")
     return step.by ? <span>Routed to {by}</span> : <span>No matching route</span>;
   if (step.kind === "silence") {
     return (
       <span>
-        Silenced by {by}, <a href={href("/silences")}>show silences</a>
+        Silenced by {by}. <a href={href("/silences")}>View silences</a>
       </span>
     );
   }
-  if (step.kind === "acknowledgement") return <span>Acknowledged by {by}</span>;
-  if (step.kind === "time_interval") return <span>Muted by the time interval {by}</span>;
+  if (step.kind === "acknowledgment") return <span>Acknowledged by {by}</span>;
+  if (step.kind === "time_interval") return <span>Muted by time interval {by}</span>;
   if (step.kind === "rate_limit") return <span>Rate-limited, included in the summary</span>;
-  const verb =
+  const label =
     step.kind === "inhibition" ? "Inhibited by another alert" : "Duplicate of an earlier alert";
-  return <span>{step.id ? <a href={href(`/alerts/${step.id}`)}>{verb}</a> : verb}</span>;
+  return <span>{step.id ? <a href={href(`/alerts/${step.id}`)}>{label}</a> : label}</span>;
 }
 
 function Delivery({ notification, alert }: { notification: AlertNotification; alert: Alert }) {
@@ -149,9 +148,9 @@ function Delivery({ notification, alert }: { notification: AlertNotification; al
         {state === "delivered" ? "✓" : unfinishedMark}
       </i>
       <span>
-        {state === "delivered" ? "Notified" : `Notification ${state}:`} <b>{visible(receiver)}</b>
-        {summary && `, ${visible(summary)}`}
-        {last?.error && <code class="bad"> {visible(last.error)}</code>}
+        {state === "delivered" ? "Notified" : `Notification ${state}:`} <b>{sanitize(receiver)}</b>
+        {summary && `, ${sanitize(summary)}`}
+        {last?.error && <code class="bad"> {sanitize(last.error)}</code>}
       </span>
       <span class="latency">{latency !== null && `after ${latencyText(latency)}`}</span>
     </li>
@@ -159,13 +158,13 @@ function Delivery({ notification, alert }: { notification: AlertNotification; al
 }
 
 function latencyText(ms: number): string {
-  return ms < 10_000 ? `${(ms / 1000).toFixed(2)} s` : duration(ms);
+  return ms < 10_000 ? `${(ms / 1000).toFixed(2)}s` : duration(ms);
 }
 
 function CurrentRouting({ id }: { id: string }) {
   const result = useData<RouteTest>(query("/v1/routes/test", { alert: id }));
   return (
-    <Loaded data={result} rows={2}>
+    <Loader data={result} rows={2}>
       {({ outcome, routes, silences }) => (
         <div class="routing">
           <p>
@@ -176,11 +175,11 @@ function CurrentRouting({ id }: { id: string }) {
             <p key={route.receiver + route.path.join()}>
               <b>{route.receiver}</b>{" "}
               <code>{route.path.filter(Boolean).join(" → ") || "default route"}</code>
-              {route.notified_at && <span class="dim"> {moment(route.notified_at)}</span>}
+              {route.notified_at && <span class="dim"> {shortTime(route.notified_at)}</span>}
             </p>
           ))}
         </div>
       )}
-    </Loaded>
+    </Loader>
   );
 }

@@ -1,115 +1,112 @@
-/** A tree of the processes that raised alerts, with their ancestors. */
+/** A tree of the processes that triggered alerts, with their ancestors. */
 import { useState } from "preact/hooks";
-import { labelOf, priorityClass } from "../api/alerts";
+import { priorityClass, shortRuleName } from "../api/alerts";
 import type { ProcessTree as Tree } from "../api/types";
-import { visible } from "../format";
+import { sanitize } from "../format";
 import { href } from "../url";
 import "./process-tree.css";
 
 /** A tree with more processes than this is collapsed. */
-const LINES_MAX = 12;
+const COLLAPSE_THRESHOLD = 12;
 
 /**
- * Returns the vertical lines to the left of each process: for each level of indentation, whether
- * the line continues to the next row, because a sibling follows at that level.
+ * Computes the indent guides for each process. A guide is true if it continues to the next row
+ * because a sibling follows at that level.
  */
-export function railsOf({ processes }: Tree): boolean[][] {
-  const rails: boolean[][] = [];
+export function indentGuides({ processes }: Tree): boolean[][] {
+  const guides: boolean[][] = [];
   for (const [index, { parent }] of processes.entries()) {
-    const above = parent === null ? null : rails[parent];
-    const hasSibling = processes.some((other, later) => later > index && other.parent === parent);
-    rails.push(above ? [...above, hasSibling] : []);
+    const parentGuides = parent === null ? null : guides[parent];
+    const hasSibling = processes.some((other, i) => i > index && other.parent === parent);
+    guides.push(parentGuides ? [...parentGuides, hasSibling] : []);
   }
-  return rails;
+  return guides;
 }
 
 /**
- * Returns for each process whether it stays visible in a collapsed tree. Only processes without
- * alerts in the middle of a chain are hidden, and never an ancestor of the marked process.
+ * Returns which processes are visible when the tree is collapsed. Only mid-chain processes without
+ * alerts are hidden, and ancestors of the highlighted process are always visible.
  */
-export function keptOf({ processes }: Tree, marked: number | null): boolean[] {
-  const kept = processes.map(({ alerts, parent }, index) => {
+export function collapsedVisibility({ processes }: Tree, highlighted: number | null): boolean[] {
+  const shown = processes.map(({ alerts, parent }, index) => {
     const children = processes.filter((other) => other.parent === index);
-    const isService = parent === null || processes[parent]?.parent === null;
-    const isLink = children.length === 1 && children[0]?.alerts.length === 0;
-    return alerts.length > 0 || isService || !isLink || processes.length <= LINES_MAX;
+    const isNearRoot = parent === null || processes[parent]?.parent === null;
+    const isMidChain = children.length === 1 && children[0]?.alerts.length === 0;
+    return alerts.length > 0 || isNearRoot || !isMidChain || processes.length <= COLLAPSE_THRESHOLD;
   });
 
-  for (let index = marked; index !== null; index = processes[index]?.parent ?? null)
-    kept[index] = true;
+  for (let index = highlighted; index !== null; index = processes[index]?.parent ?? null)
+    shown[index] = true;
 
-  // A single process is not hidden, because the line that replaces it would take as much room.
-  return kept.map(
-    (isKept, index) => isKept || (kept[index - 1] !== false && kept[index + 1] !== false),
+  // Don't hide a lone process, because its placeholder would take up just as much space.
+  return shown.map(
+    (isShown, index) => isShown || (shown[index - 1] !== false && shown[index + 1] !== false),
   );
 }
 
 interface Props {
   tree: Tree;
-  marked: number | null;
-  /** Called with the ID of the clicked alert and the index of its process. */
+  highlighted: number | null;
+  /** Called with the clicked alert's ID and process index. */
   onOpen: (alert: string, process: number) => void;
 }
 
 /** Returns the CSS class that draws one level of indentation: ├ (t), └ (l), │ (v) or nothing. */
-function railClass(continues: boolean, isInnermost: boolean): string {
+function guideClass(continues: boolean, isInnermost: boolean): string {
   if (isInnermost) return continues ? "t" : "l";
   return continues ? "v" : "";
 }
 
 /**
- * Draws processes as a tree with their alerts. Chains without alerts are collapsed at first.
- * `marked` is the index of the highlighted process. The processes are listed in the order of their
- * rows, and `parent` is an index into that list.
+ * Renders processes and their alerts as a tree. Chains without alerts start out collapsed.
+ * Processes are in display order, and both `parent` and `highlighted` are indexes into that list.
  */
-export function ProcessTree({ tree, marked, onOpen }: Props) {
-  const [isFull, setFull] = useState(false);
-  // For each process and level of indentation, whether its vertical line continues downwards.
-  const rails = railsOf(tree);
-  // For each process, whether it is visible.
-  const kept = keptOf(tree, marked).map((isKept) => isKept || isFull);
-  const hasSeveralHosts = new Set(tree.processes.map(({ agent }) => agent)).size > 1;
+export function ProcessTree({ tree, highlighted, onOpen }: Props) {
+  const [isExpanded, setExpanded] = useState(false);
+  const guides = indentGuides(tree);
+  const shown = collapsedVisibility(tree, highlighted).map((isShown) => isShown || isExpanded);
+  const hasMultipleHosts = new Set(tree.processes.map(({ agent }) => agent)).size > 1;
 
   let previousUser = "";
   return (
     <ol class="tree" tabIndex={0} aria-label="Processes">
       {tree.processes.map((process, index) => {
-        // A run of hidden processes is drawn as one button, in the row of its first process.
-        const isHidden = !kept[index];
-        const isFirstHidden = isHidden && kept[index - 1];
+        // Replace each run of hidden processes with a single button.
+        const isHidden = !shown[index];
+        const isFirstHidden = isHidden && shown[index - 1];
         if (isHidden && !isFirstHidden) return null;
 
-        const indentation = rails[index]?.map((continues, level, { length }) => (
-          <i key={level} class={railClass(continues, level === length - 1)} />
+        const indentation = guides[index]?.map((continues, level, { length }) => (
+          <i key={level} class={guideClass(continues, level === length - 1)} />
         ));
 
         if (isFirstHidden) {
-          const nextKept = kept.indexOf(true, index);
-          const hiddenCount = (nextKept === -1 ? kept.length : nextKept) - index;
+          const nextShown = shown.indexOf(true, index);
+          const hiddenCount = (nextShown === -1 ? shown.length : nextShown) - index;
           return (
             <li key={index}>
               {indentation}
-              <button type="button" class="link" onClick={() => setFull(true)}>
+              <button type="button" class="link" onClick={() => setExpanded(true)}>
                 {hiddenCount} processes without alerts
               </button>
             </li>
           );
         }
 
-        // A user is named only if it differs from the user of the previous row or of the parent.
+        // Show the user only if it differs from the previous row's or the parent's.
         const parent = process.parent === null ? undefined : tree.processes[process.parent];
-        const isOtherUser = process.user !== previousUser || process.user !== parent?.user;
+        const isDifferentUser = process.user !== previousUser || process.user !== parent?.user;
         previousUser = process.user;
 
         return (
-          <li key={index} class={index === marked ? "alerted" : ""}>
+          <li key={index} class={index === highlighted ? "alerted" : ""}>
             {indentation}
             <div>
-              <span class="command" title={visible(process.command || process.exe)}>
-                {process.indirect && <abbr title="The processes in between are unknown">… </abbr>}
-                {visible(process.command || process.exe)}
-                {process.parent === null && hasSeveralHosts && (
-                  <span class="dim"> on {visible(process.agent)}</span>
+              <span class="command" title={sanitize(process.command || process.exe)}>
+                {process.indirect && <abbr title="Intermediate processes are unknown">… </abbr>}
+                {sanitize(process.command || process.exe)}
+                {process.parent === null && hasMultipleHosts && (
+                  <span class="dim"> on {sanitize(process.agent)}</span>
                 )}
               </span>
               {process.alerts.map((alert) => (
@@ -117,18 +114,18 @@ export function ProcessTree({ tree, marked, onOpen }: Props) {
                   key={alert.id}
                   class={priorityClass(alert.priority)}
                   href={href(`/alerts/${alert.id}`)}
-                  title={visible(alert.rule)}
+                  title={sanitize(alert.rule)}
                   onClick={(event) => {
                     event.preventDefault();
                     onOpen(alert.id, index);
                   }}
                 >
-                  {visible(labelOf(alert.rule))}
+                  {sanitize(shortRuleName(alert.rule))}
                 </a>
               ))}
             </div>
             <span class="pid">
-              {process.pid || ""} {isOtherUser && visible(process.user)}
+              {process.pid || ""} {isDifferentUser && sanitize(process.user)}
             </span>
           </li>
         );

@@ -1,8 +1,8 @@
-import { visible } from "../format";
+import { sanitize } from "../format";
 
-/** The description of a rule, with its headings in bold so that readers find the next steps. */
+/** Renders a rule description with bold headings, so that the next steps are easy to find. */
 export function RuleText({ text }: { text: string }) {
-  // The pattern has a group, so the headings remain in the result, at the odd positions.
+  // The capture group keeps the headings in the result, at odd indexes.
   const parts = text.split(/(False positives:|What to do:)/);
-  return <>{parts.map((part, index) => (index % 2 ? <b key={part}>{part}</b> : visible(part)))}</>;
+  return <>{parts.map((part, index) => (index % 2 ? <b key={part}>{part}</b> : sanitize(part)))}</>;
 }

@@ -1,4 +1,4 @@
-/** Condition and time range above a list of alerts or incidents. */
+/** The condition field and time range picker above alert and incident lists. */
 import type { ComponentChildren } from "preact";
 import { useState } from "preact/hooks";
 import { query } from "../api/client";
@@ -27,13 +27,13 @@ export function SearchBar({ hint, error, hasRange = true, children }: Props) {
 
 const RANGES: [string, string][] = [
   ["1h", "Last hour"],
-  ["6h", "Last 6 h"],
-  ["24h", "Last 24 h"],
+  ["6h", "Last 6 hours"],
+  ["24h", "Last 24 hours"],
   ["7days", "Last 7 days"],
   ["30days", "Last 30 days"],
 ];
 
-/** Returns the start and the end of the selected time range, in milliseconds since 1970. */
+/** Returns the start and end of the selected time range as Unix timestamps in milliseconds. */
 function bounds(): [number, number] {
   const { since, until } = timeRange();
   const end = until ? Date.parse(until) : Date.now();
@@ -49,18 +49,18 @@ export function selectRange(from: number, to: number): void {
 }
 
 /**
- * The menu for the time range. In the URL, the range is either relative (`since`) or absolute
+ * The time range picker. The URL holds either a relative range (`since`) or an absolute range
  * (`from` and `to`).
  */
 export function TimeRange() {
-  // Moves the range by a fraction of its length, but not into the future.
+  // Shifts the range by a fraction of its length, clamping the end to the current time.
   const shift = (fraction: number) => {
     const [from, to] = bounds();
     const step = (to - from) * fraction;
     selectRange(from + step, Math.min(Date.now(), to + step));
   };
 
-  // Doubles the range around its middle. `bounds` returns its start and end in milliseconds.
+  // Doubles the range around its midpoint.
   const zoomOut = () => {
     const [from, to] = bounds();
     selectRange(from - (to - from) / 2, Math.min(Date.now(), to + (to - from) / 2));
@@ -72,7 +72,7 @@ export function TimeRange() {
   const to = param("to");
   const absolute = from && `${weekdayTime(from)} – ${to ? weekdayTime(to) : "now"}`;
 
-  // A new key resets the inputs of the form when the range or the time zone changes.
+  // Changing the key resets the form when the range or time zone changes.
   const formKey = `${from} ${to} ${since} ${zoneName()}`;
 
   return (
@@ -99,14 +99,14 @@ export function TimeRange() {
       <button type="button" onClick={zoomOut}>
         Zoom out <kbd>Z</kbd>
       </button>
-      <TypedRange key={formKey} />
+      <CustomRange key={formKey} />
     </Menu>
   );
 }
 
-/** A form for an exact start and end. Its default end is rounded up to a whole minute. */
-function TypedRange() {
-  // The selected range is read only once, because a relative range moves with the clock.
+/** A form for an exact start and end. The default end is rounded up to the next minute. */
+function CustomRange() {
+  // Read the range only once, because a relative range moves with the clock.
   const [[from, to]] = useState(bounds);
   const [start, setStart] = useState(toInputTime(from || Date.now()));
 
@@ -119,12 +119,12 @@ function TypedRange() {
           fromInputTime(String(new FormData(event.currentTarget).get("to"))),
         );
 
-        // The surrounding menu is a `<details>` element, which this closes.
+        // Close the enclosing menu.
         event.currentTarget.closest("details")?.removeAttribute("open");
       }}
     >
       <label class="field">
-        <span>From (time of receipt, {zoneName()})</span>
+        <span>From (time received, {zoneName()})</span>
         <input
           type="datetime-local"
           required
@@ -150,11 +150,11 @@ function TypedRange() {
 }
 
 /** Returns the query parameters for the page's condition and time range, together with `extra`. */
-export function selection(
+export function searchParams(
   extra: Record<string, string | number | boolean | string[] | undefined> = {},
 ) {
   return { condition: param("q"), ...timeRange(), ...extra };
 }
 
-export const alertsPath = (path: string, extra: Parameters<typeof selection>[0] = {}) =>
-  query(`/v1${path}`, selection(extra));
+export const searchPath = (path: string, extra: Parameters<typeof searchParams>[0] = {}) =>
+  query(`/v1${path}`, searchParams(extra));

@@ -1,6 +1,6 @@
 import "./secret.css";
 
-/** A secret that the aggregator shows only once. */
+/** Displays a secret that can't be retrieved later, with a copy button. */
 export function Secret({ name, text }: { name: string; text: string }) {
   if (!text) return null;
   return (

@@ -1,11 +1,11 @@
-/** The dialog that lists all keyboard shortcuts. The key `?` opens it. */
+/** The keyboard shortcut help dialog, opened with `?`. */
 import { signal } from "@preact/signals";
 import { Dialog } from "./dialog";
 
-export const areShortcutsShown = signal(false);
+export const isHelpOpen = signal(false);
 
 const SHORTCUTS: [string, string][] = [
-  ["/", "Condition field"],
+  ["/", "Focus the search bar"],
   ["Ctrl K", "Go to a page, host or rule"],
   [
     "G, then O I A S G R U C",
@@ -14,7 +14,7 @@ const SHORTCUTS: [string, string][] = [
   ["J K or arrows", "Next, previous"],
   ["Enter, Esc", "Open, close"],
   ["A R S N", "Acknowledge, resolve, silence, note"],
-  ["I", "Open the incident of an alert"],
+  ["I", "Open the alert's incident"],
   ["L C", "Copy link, copy as JSON"],
   [".", "Show new rows"],
   ["[ ] Z", "Earlier, later, zoom out"],
@@ -24,9 +24,9 @@ const SHORTCUTS: [string, string][] = [
 
 export function Shortcuts() {
   const close = () => {
-    areShortcutsShown.value = false;
+    isHelpOpen.value = false;
   };
-  if (!areShortcutsShown.value) return null;
+  if (!isHelpOpen.value) return null;
   return (
     <Dialog title="Keyboard shortcuts" onClose={close} onSubmit={close}>
       <dl class="shortcuts">

@@ -1,4 +1,4 @@
-/** What a section shows instead of its content: an error, placeholders, or why it is empty. */
+/** Error, loading and empty states. */
 import type { ComponentChildren } from "preact";
 import { useEffect, useState } from "preact/hooks";
 import type { Data } from "../api/data";
@@ -13,7 +13,7 @@ export function Message({ title, children }: { title: string; children?: Compone
   );
 }
 
-/** A condition that needs attention, with the action to take. */
+/** A callout for a problem that needs attention, optionally with an action. */
 export function Notice({
   children,
   kind = "warning",
@@ -28,11 +28,11 @@ export function Notice({
   );
 }
 
-/** Grey rows that stand for content while it loads. They appear after 0.3 s, to avoid flicker. */
+/** Skeleton rows for loading content. They appear after a short delay to avoid flicker. */
 export function Placeholder({ rows = 6 }: { rows?: number }) {
-  const [isShown, show] = useState(false);
+  const [isShown, setShown] = useState(false);
   useEffect(() => {
-    const timer = setTimeout(() => show(true), 300);
+    const timer = setTimeout(() => setShown(true), 300);
     return () => clearTimeout(timer);
   }, []);
   if (!isShown) return null;
@@ -51,10 +51,10 @@ export function Placeholder({ rows = 6 }: { rows?: number }) {
 }
 
 /**
- * Shows the content of a section as soon as it is loaded, and an error beside the last valid
- * content. Until then it shows a placeholder with this number of `rows`.
+ * Renders a placeholder until the data loads, then the content. Errors appear above the last
+ * successfully loaded content.
  */
-export function Loaded<T>({
+export function Loader<T>({
   data,
   rows,
   children,

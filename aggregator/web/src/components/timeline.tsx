@@ -1,6 +1,6 @@
 /**
- * A bar chart of alerts over time, stacked by priority. The highest priority is at the bottom, where
- * heights are easiest to compare.
+ * A bar chart of alerts over time, stacked by priority. The highest priority is at the bottom,
+ * where heights are easiest to compare.
  */
 import { useEffect, useRef, useState } from "preact/hooks";
 import { CRITICAL_PRIORITIES, priorityClass } from "../api/alerts";
@@ -23,11 +23,11 @@ interface Layer {
   total: number;
 }
 
-/** Adds up the counts of a histogram into one series for each colour of the chart. */
-export function layersOf(histogram: Histogram): Layer[] {
+/** Sums a histogram's counts into one series per chart color. */
+export function toLayers(histogram: Histogram): Layer[] {
   return LAYERS.map(([name, priorities]) => {
     const series = Object.entries(histogram.alerts).filter(([priority]) =>
-      priorities.some((known) => priorityClass(known) === priorityClass(priority)),
+      priorities.some((other) => priorityClass(other) === priorityClass(priority)),
     );
     const length = Math.max(0, ...Object.values(histogram.alerts).map((values) => values.length));
     const values = Array.from({ length }, (_, step) =>
@@ -37,8 +37,8 @@ export function layersOf(histogram: Histogram): Layer[] {
   });
 }
 
-/** Returns the alerts of all priorities in each step. */
-export function totalsOf(histogram: Histogram): number[] {
+/** Returns the alert count for each step, summed across priorities. */
+export function stepTotals(histogram: Histogram): number[] {
   const series = Object.values(histogram.alerts);
   return (
     series[0]?.map((_, step) => series.reduce((sum, counts) => sum + (counts[step] ?? 0), 0)) ?? []
@@ -53,24 +53,24 @@ interface Props {
 }
 
 /**
- * A stacked bar chart of alerts over time, in which the user can select a time range. Each bar is
- * one step of the histogram. The optional baseline is the usual number of alerts for each step.
+ * Draws one bar per histogram step and lets the user select a time range. The optional baseline
+ * shows the typical alert count for each step.
  */
 export function Timeline({ histogram, height, onSelect }: Props) {
   const box = useRef<HTMLDivElement>(null);
   const width = useWidth(box);
-  // The selected bars: where the selection began, and where it ends now.
+  // The bar indexes of the selection's anchor and its moving end.
   const [range, setRange] = useState<[number, number] | null>(null);
   const [hovered, setHovered] = useState<number | null>(null);
 
-  // A layer has the counts for one class of priorities. `scale` is in pixels per bar and per alert.
-  const layers = layersOf(histogram);
+  // `scale.x` is pixels per bar, and `scale.y` is pixels per alert.
+  const layers = toLayers(histogram);
   const barCount = layers[0]?.values.length ?? 0;
   const sums = Array.from({ length: barCount }, (_, step) =>
     layers.reduce((sum, layer) => sum + (layer.values[step] ?? 0), 0),
   );
-  const highest = Math.max(1, ...sums, ...(histogram.baseline ?? []));
-  const scale = { x: width / Math.max(1, barCount), y: (height - 2) / highest, height };
+  const max = Math.max(1, ...sums, ...(histogram.baseline ?? []));
+  const scale = { x: width / Math.max(1, barCount), y: (height - 2) / max, height };
   const from = Date.parse(histogram.from);
 
   const barAt = (event: PointerEvent) => {
@@ -104,10 +104,10 @@ export function Timeline({ histogram, height, onSelect }: Props) {
   };
 
   const total = sums.reduce((sum, value) => sum + value, 0);
-  const label = `${count(total)} alerts from ${weekdayTime(from)}. Arrows move by one bar, Shift extends, Enter applies.`;
+  const label = `${count(total)} alerts since ${weekdayTime(from)}. Use the arrow keys to move, Shift to extend the selection, and Enter to apply.`;
 
-  // The details of a bar begin no further right than this, so that their text has room.
-  const detailsLeftMaxPercent = 82;
+  // Keep the tooltip from running off the right edge.
+  const tooltipLeftMaxPercent = 82;
 
   return (
     <div class="timeline" ref={box}>
@@ -159,7 +159,7 @@ export function Timeline({ histogram, height, onSelect }: Props) {
       {hovered !== null && hovered < barCount && (
         <output
           class="bar-details"
-          style={{ left: `${Math.min(detailsLeftMaxPercent, (hovered / barCount) * 100)}%` }}
+          style={{ left: `${Math.min(tooltipLeftMaxPercent, (hovered / barCount) * 100)}%` }}
         >
           {describe(histogram, sums, hovered)}
         </output>
@@ -171,7 +171,7 @@ export function Timeline({ histogram, height, onSelect }: Props) {
 /** Describes one bar: its time range, its total, and its alerts by priority. */
 function describe(histogram: Histogram, sums: number[], step: number): string {
   const start = Date.parse(histogram.from) + step * histogram.step_ms;
-  const counts = layersOf(histogram).filter((layer) => layer.values[step]);
+  const counts = toLayers(histogram).filter((layer) => layer.values[step]);
   const text = counts.map((layer) => `${layer.name} ${count(layer.values[step] ?? 0)}`).join(", ");
   return `${clock(start)} – ${clock(start + histogram.step_ms)}: ${count(sums[step] ?? 0)}${text && ` (${text})`}`;
 }
@@ -182,7 +182,7 @@ interface Scale {
   height: number;
 }
 
-/** Returns an SVG path for each layer, whose bars stand on the bars of the layers before it. */
+/** Returns an SVG path for each layer, stacked on top of the previous layers. */
 function stack(layers: Layer[], { x, y, height }: Scale): string[] {
   const tops = layers[0]?.values.map(() => height) ?? [];
   const bar = Math.max(1, x - 1).toFixed(1);
@@ -197,7 +197,7 @@ function stack(layers: Layer[], { x, y, height }: Scale): string[] {
   );
 }
 
-/** Returns an SVG path that follows the tops of bars with these values. */
+/** Returns an SVG path that traces the tops of the bars. */
 function outline(values: number[], { x, y, height }: Scale): string {
   const points = values.map(
     (value, step) => `V${(height - value * y).toFixed(1)}H${((step + 1) * x).toFixed(1)}`,
@@ -209,25 +209,25 @@ const HOUR = 3_600_000;
 const TICK_STEPS = [1 / 12, 1 / 4, 1 / 2, 1, 3, 6, 12, 24, 72, 168].map((hours) => hours * HOUR);
 
 /**
- * Returns the labels of the time axis: the start, the end, and round times that are not too close
- * to either. `at` is the position, from 0 to 1.
+ * Returns the time axis labels: the start, the end, and round times that aren't too close to
+ * either. `at` is the position, from 0 to 1.
  */
 export function ticks(from: number, length: number): { at: number; text: string }[] {
   const step = TICK_STEPS.find((size) => length / size <= 8) ?? length;
-  // Ticks are at round times of the local time zone.
+  // Align ticks to the local time zone.
   const offset = new Date(from).getTimezoneOffset() * 60_000;
   const first = Math.ceil((from - offset) / step) * step + offset;
 
-  const all = [{ at: 0, text: weekdayTime(from) }];
+  const labels = [{ at: 0, text: weekdayTime(from) }];
   for (let time = first; time < from + length; time += step) {
     const at = (time - from) / length;
     if (at > 0.07 && at < 0.95)
-      all.push({ at, text: step < 24 * HOUR ? hourMinute(time) : weekdayTime(time) });
+      labels.push({ at, text: step < 24 * HOUR ? hourMinute(time) : weekdayTime(time) });
   }
 
   const end = from + length;
   return [
-    ...all,
+    ...labels,
     { at: 1, text: Math.abs(end - Date.now()) < length / 20 ? "now" : weekdayTime(end) },
   ];
 }
@@ -243,7 +243,7 @@ function useWidth(element: { current: HTMLElement | null }): number {
   return width;
 }
 
-/** Number of bars that fit, each about eight pixels wide. */
+/** Returns the number of bars that fit at about 8px each. */
 export function stepsFor(width: number): number {
   return Math.max(24, Math.min(180, Math.round(width / 8)));
 }

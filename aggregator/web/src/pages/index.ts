@@ -1,4 +1,4 @@
-/** All pages with their paths, in the order of the header. */
+/** All pages and their paths, in navigation order. */
 import type { ComponentType } from "preact";
 import { AdminPage } from "./admin";
 import { AgentsPage } from "./agents";
@@ -15,10 +15,10 @@ import { SilencesPage } from "./silences";
 export interface Page {
   name: string;
   path: string;
-  /** The key that opens the page when it is pressed after `G`. */
+  /** The shortcut key that opens the page when pressed after `G`. */
   key: string;
   component: ComponentType;
-  /** Whether the condition and the time range are kept when the user switches to this page. */
+  /** Whether the condition and time range carry over when the user switches to this page. */
   isSearch?: boolean;
 }
 
@@ -33,8 +33,8 @@ export const PAGES: Page[] = [
   { name: "Cluster", path: "/cluster", key: "c", component: ClusterPage },
 ];
 
-/** Returns the page of a path, and the name under which the header shows it. */
-export function pageOf(path: string): Page | undefined {
+/** Returns the page that handles a path. */
+export function findPage(path: string): Page | undefined {
   if (path.startsWith("/alerts/"))
     return { name: "Alert", path: "/alerts", key: "", component: AlertPage };
   if (path.startsWith("/incidents/"))

@@ -1,8 +1,8 @@
-/** Alerts as a cluster has them on a normal day, for tests and screenshots of the pages. */
-import type { SentAlert } from "./session";
+/** A typical day's alerts, used as fixtures for page tests and screenshots. */
+import type { TestAlert } from "./session";
 
 /** Priority, rule, host, namespace and pod, command, tactic, and number of alerts. */
-const DAY: [string, string, string, string, string, string, number][] = [
+const FINDINGS: [string, string, string, string, string, string, number][] = [
   [
     "Critical",
     "New binary executed in a container",
@@ -41,7 +41,7 @@ const DAY: [string, string, string, string, string, string, number][] = [
   ],
   [
     "Warning",
-    "File below /etc modified",
+    "File under /etc modified",
     "edge-2",
     "",
     "vim /etc/nginx/conf.d/limits.conf",
@@ -97,11 +97,11 @@ const DAY: [string, string, string, string, string, string, number][] = [
   ],
 ];
 
-/** 200 alerts of 12 findings. */
-export const DAY_ALERTS: SentAlert[] = DAY.flatMap(
-  ([priority, rule, hostname, pod, command, tactic, number]) => {
+/** 200 alerts across 12 findings. */
+export const DAY_ALERTS: TestAlert[] = FINDINGS.flatMap(
+  ([priority, rule, hostname, pod, command, tactic, count]) => {
     const [namespace = "", name = ""] = pod.split("/");
-    const place: Record<string, string> = pod
+    const podFields: Record<string, string> = pod
       ? { "k8s.ns.name": namespace, "k8s.pod.name": name, "container.name": name }
       : {};
     const program = command.split(" ")[0]?.split("/").pop() ?? "";
@@ -110,9 +110,9 @@ export const DAY_ALERTS: SentAlert[] = DAY.flatMap(
       "proc.name": program,
       "proc.pname": "bash",
       "user.name": "root",
-      ...place,
+      ...podFields,
     };
-    return Array.from({ length: number }, () => ({
+    return Array.from({ length: count }, () => ({
       priority,
       rule,
       hostname,

@@ -1,6 +1,6 @@
 /**
- * Tests the UI as an analyst uses it, with the data of `tiercel-loadtest day`: 50 hosts, 20,000
- * alerts, four attacks.
+ * Tests analyst workflows against the `tiercel-loadtest day` data set: 50 hosts, 20,000 alerts and
+ * four attacks.
  */
 import { execFileSync } from "node:child_process";
 import { readFileSync } from "node:fs";
@@ -9,7 +9,7 @@ import { afterAll, afterEach, beforeAll, describe, expect, test } from "vitest";
 import {
   checkAccessibility,
   DESKTOP,
-  launch,
+  launchBrowser,
   logIn,
   member,
   openPage,
@@ -20,14 +20,14 @@ import {
   tiercelctl,
 } from "./session";
 
-/** The hosts on which the attacks begin. The miner is known by its workload instead. */
+/** The hosts where the attacks start. The miner is identified by its workload instead. */
 const [web, app, , quietHost]: string[] = JSON.parse(process.env.TIERCEL_DAY ?? "").attacked;
 
 let browser: Browser;
 let page: Page;
 
 beforeAll(async () => {
-  browser = await launch();
+  browser = await launchBrowser();
   page = await openPage(browser);
   await logIn(page, "analyst");
   await page.locator("tbody.open tr").first().waitFor();
@@ -40,8 +40,8 @@ afterEach(async ({ task }) => {
 
 afterAll(() => browser?.close());
 
-const ctl = (...words: string[]) =>
-  execFileSync(tiercelctl, words, {
+const ctl = (...args: string[]) =>
+  execFileSync(tiercelctl, args, {
     env: { ...process.env, TIERCEL_SERVER: member(0).url },
     encoding: "utf8",
   });
@@ -53,7 +53,7 @@ async function open(name: string): Promise<void> {
 }
 
 /** Follows a link that shows a count, and checks that the next page has that many alerts. */
-async function checkNumber(link: Locator, text?: string): Promise<void> {
+async function checkAlertCount(link: Locator, text?: string): Promise<void> {
   const number = /[\d,]+(?=\D*$)/.exec(text ?? (await link.innerText()))?.[0];
   await link.click();
   await page
@@ -63,20 +63,20 @@ async function checkNumber(link: Locator, text?: string): Promise<void> {
   await page.goBack();
 }
 
-describe.skipIf(process.env.TIERCEL_BENCH)("a day", () => {
+describe.skipIf(process.env.TIERCEL_BENCH)("a simulated day", () => {
   const webShell = `${web}, service apache2`;
-  const login = `${app}, login of alice from 198.51.100.30`;
-  const quietLogin = `${quietHost}, login of deploy from 198.51.100.40`;
+  const login = `${app}, login by alice from 198.51.100.30`;
+  const quietLogin = `${quietHost}, login by deploy from 198.51.100.40`;
 
-  // The web shell moves on to the database host with the same number.
+  // The web shell pivots to the database host with the same number.
   const db = web?.replace("web", "db");
 
-  test("the attacks with a critical alert are the first three rows, and the quiet one has a row", async () => {
-    // The web shell and the miner have equally many tactics, so the later one is first.
+  test("ranks critical attacks first and also lists the quiet attack", async () => {
+    // The web shell and the miner tie on tactic count, so whichever is more recent sorts first.
     const names = await page.locator("tbody.open .rule").allInnerTexts();
     expect(names.slice(0, 2).toSorted()).toEqual(["shop/checkout", webShell]);
     expect(names[2]).toBe(login);
-    expect(names).toContain(`${db}, login of deploy from 10.77.0.11`);
+    expect(names).toContain(`${db}, login by deploy from 10.77.0.11`);
     expect(names).toContain(quietLogin);
     await page.getByRole("row", { name: webShell }).getByText("new: update").waitFor();
     await page.getByRole("row", { name: "shop/checkout" }).getByText("new: kthreadd").waitFor();
@@ -86,12 +86,12 @@ describe.skipIf(process.env.TIERCEL_BENCH)("a day", () => {
       .trim()
       .split("\n").length;
     await page.getByRole("heading", { name: `${open} open incidents` }).waitFor();
-    const places = page.locator(".queue details").first();
-    await places.locator("summary").click();
-    await places.getByRole("link").nth(1).waitFor();
-    await checkNumber(page.locator(".legend .critical"));
+    const group = page.locator(".queue details").first();
+    await group.locator("summary").click();
+    await group.getByRole("link").nth(1).waitFor();
+    await checkAlertCount(page.locator(".legend .critical"));
     const noisiest = page.locator(".noisiest li").first();
-    await checkNumber(noisiest.getByRole("link"), await noisiest.innerText());
+    await checkAlertCount(noisiest.getByRole("link"), await noisiest.innerText());
   });
 
   test.each([
@@ -99,18 +99,18 @@ describe.skipIf(process.env.TIERCEL_BENCH)("a day", () => {
       name: webShell,
       screenshot: "web-shell",
       origin: /Entry point\s+apache2, CGI program lookup, as www-data/,
-      touched: [
-        /\/tmp\/update in no earlier alert, no alert elsewhere/,
-        /10.77.0.12:22 in no earlier alert, no alert elsewhere/,
+      artifacts: [
+        /\/tmp\/update no earlier alerts, no alerts elsewhere/,
+        /10.77.0.12:22 no earlier alerts, no alerts elsewhere/,
       ],
     },
     {
       name: login,
       screenshot: "stolen-key",
-      origin: /Entry point\s+Login of alice from 198.51.100.30 on app-\d+, as root/,
-      touched: [
-        /ld.so.preload written, in no earlier alert, no alert elsewhere/,
-        new RegExp(`wtmp written, (in no earlier alert, later|since .*,) also on ${db}`),
+      origin: /Entry point\s+Login by alice from 198.51.100.30 on app-\d+, as root/,
+      artifacts: [
+        /ld.so.preload written, no earlier alerts, no alerts elsewhere/,
+        new RegExp(`wtmp written, (no earlier alerts, later|since .*,) also on ${db}`),
         /\/etc\/shadow .*also on .* and in shop\/checkout/,
       ],
     },
@@ -118,31 +118,31 @@ describe.skipIf(process.env.TIERCEL_BENCH)("a day", () => {
       name: "shop/checkout",
       screenshot: "miner",
       origin: /Entry point\s+sh, as app, in pod checkout-/,
-      touched: [
-        /198.51.100.7:4444 in no earlier alert, no alert elsewhere/,
+      artifacts: [
+        /198.51.100.7:4444 no earlier alerts, no alerts elsewhere/,
         new RegExp(`/usr/bin/cat .*also on ${quietHost}`),
       ],
     },
     {
       name: quietLogin,
       screenshot: "quiet",
-      origin: /Entry point\s+Login of deploy from 198.51.100.40 on web-\d+, as root/,
-      touched: [/deploy\/.ssh\/authorized_keys written, in no earlier alert, no alert elsewhere/],
+      origin: /Entry point\s+Login by deploy from 198.51.100.40 on web-\d+, as root/,
+      artifacts: [/deploy\/.ssh\/authorized_keys written, no earlier alerts, no alerts elsewhere/],
     },
   ])(
-    "one click says how $name began, who did it, and what it touched",
-    async ({ name, screenshot, origin, touched }) => {
+    "shows the entry point, user and artifacts for $name after one click",
+    async ({ name, screenshot, origin, artifacts }) => {
       await open(name);
       const text = await page.getByRole("main").innerText();
       expect(text).toMatch(origin);
-      for (const artifact of touched) expect(text).toMatch(artifact);
+      for (const artifact of artifacts) expect(text).toMatch(artifact);
       await checkAccessibility(page, `day-incident-${screenshot}`);
-      await checkNumber(page.getByRole("heading", { name: "Timeline" }).getByRole("link"));
+      await checkAlertCount(page.getByRole("heading", { name: "Timeline" }).getByRole("link"));
     },
   );
 
-  test("a click in the timeline marks the process, and one in the tree marks its findings", async () => {
-    // Seven requests have each started the CGI program, and share the two processes of the server.
+  test("syncs highlighting between the timeline and the process tree", async () => {
+    // Seven requests each ran the CGI program under the same two server processes.
     await open(webShell);
     const processes = await page.locator(".tree").innerText();
     expect(processes.match(/apache2 -k start/g)).toHaveLength(2);
@@ -159,14 +159,14 @@ describe.skipIf(process.env.TIERCEL_BENCH)("a day", () => {
     await page.locator(".entries code", { hasText: "uname -a" }).click();
     expect(await page.locator(".tree .alerted").innerText()).toContain("uname -a");
     await page.locator(".tree").getByRole("link", { name: "Downloaded file executed" }).click();
-    expect(await page.locator(".entries .marked").allInnerTexts()).toEqual([
+    expect(await page.locator(".entries .highlighted").allInnerTexts()).toEqual([
       expect.stringMatching(
         /Downloaded file executed.*Program run from a temporary directory.*update 0/s,
       ),
     ]);
   });
 
-  test("one decision covers an incident, on its page and on the command line", async () => {
+  test("triages an incident from the UI and the CLI", async () => {
     await open(login);
     const id = page.url().split("/incidents/")[1] ?? "";
     await page.keyboard.press("n");
@@ -195,7 +195,7 @@ describe.skipIf(process.env.TIERCEL_BENCH)("a day", () => {
     expect(await page.getByText(login).count()).toBe(0);
   });
 
-  test("one decision covers an incident with more findings than its page lists", async () => {
+  test("resolves an incident with more findings than its page lists", async () => {
     const names = [..."ghijklmnopqrstu"].flatMap((first, _, all) =>
       all.map((second) => first + second),
     );
@@ -215,15 +215,15 @@ describe.skipIf(process.env.TIERCEL_BENCH)("a day", () => {
     await page.keyboard.press("Enter");
     await page.getByText("200 most severe of 225").waitFor();
     await page.getByRole("button", { name: "Resolve…" }).click();
-    await page.getByLabel("As expected").check();
+    await page.getByLabel("Expected this time").check();
     await page.getByRole("dialog").getByRole("button", { name: "Resolve" }).click();
     await page.getByRole("dialog").waitFor({ state: "detached" });
     expect(await findings("resolved")).toBe(225);
   });
 
-  test("a range is typed, words are searched as text, and the oldest alert can be the first", async () => {
+  test("supports custom ranges, text search and oldest-first sorting", async () => {
     await page.goto("/alerts?by=alert&q=203.0.113.80+deploy%40db");
-    await page.getByText("Last 24 h").first().click();
+    await page.getByText("Last 24 hours").first().click();
     await page.getByLabel(/^From/).fill("2020-01-01T00:00");
     await checkAccessibility(page, "day-range");
     await page.getByRole("button", { name: "Apply" }).click();
@@ -236,14 +236,14 @@ describe.skipIf(process.env.TIERCEL_BENCH)("a day", () => {
   });
 });
 
-/** For each part of a page, the selector of an element that appears once its data has loaded. */
+/** Selectors that match once each part of a page has loaded its data. */
 const PARTS = {
   Overview: { queue: ".queue tr", chart: ".over-time figcaption" },
   Incident: { timeline: ".entries li", artifacts: ".artifacts dd" },
 };
 
 /**
- * Measures the time from a navigation or click until each part is drawn. It runs inside the page,
+ * Measures the time from a navigation or click until each part is painted. Runs in the browser,
  * because polling from the test would slow the page down.
  */
 function measureParts(selectors: string[]) {
@@ -255,8 +255,8 @@ function measureParts(selectors: string[]) {
   };
   addEventListener("click", restart, true);
   new MutationObserver(() => {
-    const present = selectors.filter((it) => document.querySelector(it));
-    for (const selector of present.filter((it) => !shown.includes(it))) {
+    const present = selectors.filter((part) => document.querySelector(part));
+    for (const selector of present.filter((part) => !shown.includes(part))) {
       requestAnimationFrame(() => setTimeout(() => performance.measure(selector, { start })));
     }
     shown = present;
@@ -264,23 +264,23 @@ function measureParts(selectors: string[]) {
 }
 
 /**
- * Repeats the requests that the page sent while loading, and returns the time until the last
- * response. It runs inside the page.
+ * Replays the page's initial requests and returns the time until the last response. Runs in the
+ * browser.
  */
-async function repeatRequests(): Promise<number> {
-  // Overview asks for new programs only after it is drawn.
-  const isLater = (url: string) => location.pathname === "/" && url.includes("/artifacts");
+async function replayRequests(): Promise<number> {
+  // The Overview page doesn't request artifacts until after the first paint.
+  const isDeferred = (url: string) => location.pathname === "/" && url.includes("/artifacts");
   const urls = performance.getEntriesByType("resource").map(({ name }) => name);
   const start = performance.now();
   await Promise.all(
     urls
-      .filter((url) => url.includes("/api/") && !isLater(url))
+      .filter((url) => url.includes("/api/") && !isDeferred(url))
       .map(async (url) => (await fetch(url)).json()),
   );
   return performance.now() - start;
 }
 
-// A benchmark, which needs an optimized build: `make bench-web`.
+// This benchmark needs an optimized build. Run it with `make bench-web`.
 test.runIf(process.env.TIERCEL_BENCH)(
   "pages load with a million alerts",
   { timeout: 900_000 },
@@ -290,19 +290,23 @@ test.runIf(process.env.TIERCEL_BENCH)(
     const add = (key: string, time: number) => {
       times[key] = [...(times[key] ?? []), time];
     };
-    const load = async (name: keyof typeof PARTS, how: string, navigation: Promise<unknown>) => {
+    const load = async (
+      name: keyof typeof PARTS,
+      trigger: string,
+      navigation: Promise<unknown>,
+    ) => {
       await navigation;
       await new Promise((resolve) => setTimeout(resolve, 700));
       for (const [part, selector] of Object.entries(PARTS[name])) {
         const time = await page.waitForFunction(
-          (it) => performance.getEntriesByName(it)[0]?.duration,
+          (entryName) => performance.getEntriesByName(entryName)[0]?.duration,
           selector,
         );
-        add(`${name} ${how}, ${part}`, Number(await time.jsonValue()));
+        add(`${name} ${trigger}, ${part}`, Number(await time.jsonValue()));
       }
-      if (how !== "from its URL") return;
+      if (trigger !== "from its URL") return;
       await page.waitForLoadState("networkidle");
-      add(`${name}, only the requests`, await page.evaluate(repeatRequests));
+      add(`${name}, requests only`, await page.evaluate(replayRequests));
     };
     for (let row = 0; row < 40; row++) {
       await load("Overview", "from its URL", page.goto("/"));
@@ -312,12 +316,12 @@ test.runIf(process.env.TIERCEL_BENCH)(
     }
     for (const [name, all] of Object.entries(times).sort()) {
       const sorted = all.toSorted((a, b) => a - b);
-      const [median, p95 = 0, most] = [0.5, 0.95, 1].map((it) =>
-        Math.round(sorted[Math.ceil(it * all.length) - 1] ?? 0),
+      const [median, p95 = 0, max] = [0.5, 0.95, 1].map((quantile) =>
+        Math.round(sorted[Math.ceil(quantile * all.length) - 1] ?? 0),
       );
-      const goal = p95 < 300 ? "reached" : "MISSED";
+      const goal = p95 < 300 ? "met" : "MISSED";
       process.stdout.write(
-        `${name}: median ${median} ms, p95 ${p95} ms (goal of 300 ${goal}), slowest ${most} ms\n`,
+        `${name}: median ${median} ms, p95 ${p95} ms (300 ms target ${goal}), slowest ${max} ms\n`,
       );
     }
     expect(problems).toEqual([]);

@@ -1,4 +1,4 @@
-/** The web UI as people use it, against a cluster of three members and an agent that reported an attack. */
+/** End-to-end UI tests against a three-member cluster and an agent that reported an attack. */
 import { execFileSync } from "node:child_process";
 import { readFileSync } from "node:fs";
 import type { Browser, Page } from "playwright-core";
@@ -7,15 +7,15 @@ import { DAY_ALERTS } from "./alerts";
 import {
   checkAccessibility,
   DESKTOP,
-  launch,
+  launchBrowser,
   logIn,
   member,
   members,
   openPage,
   PHONE,
   problems,
-  runInPod,
   sendAlerts,
+  sendPodExec,
   takeScreenshot,
   tiercelctl,
   violations,
@@ -23,13 +23,13 @@ import {
 } from "./session";
 
 const HOSTILE = `=1+1<img src=x onerror=alert(1)>{{7*7}}\u202Egnp.exe\u001b[31m`;
-const SHOWN = "=1+1<img src=x onerror=alert(1)>{{7*7}}‹U+202E›gnp.exe‹U+001B›[31m";
+const ESCAPED = "=1+1<img src=x onerror=alert(1)>{{7*7}}‹U+202E›gnp.exe‹U+001B›[31m";
 
 let browser: Browser;
 let page: Page;
 
 beforeAll(async () => {
-  browser = await launch();
+  browser = await launchBrowser();
   page = await openPage(browser);
 });
 
@@ -40,7 +40,7 @@ afterEach(async ({ task }) => {
 
 afterAll(() => browser?.close());
 
-test("ten wrong passwords delay the next login of this user only", async () => {
+test("ten failed logins throttle one user without affecting others", async () => {
   await logIn(page, "viewer", "wrong password");
   const message = page.getByRole("alert");
   await message.waitFor();
@@ -52,7 +52,7 @@ test("ten wrong passwords delay the next login of this user only", async () => {
   await page.getByRole("heading", { name: /\d open incidents?/ }).waitFor();
 });
 
-test("a finding is investigated, annotated and silenced with less than ten keys", async () => {
+test("investigates, annotates and silences a finding in under ten keystrokes", async () => {
   await page.getByRole("row", { name: /Sensitive file read/ }).waitFor();
   await page.evaluate(() => Object.assign(globalThis, { isSamePage: true }));
   let keys = 0;
@@ -90,7 +90,7 @@ test("a finding is investigated, annotated and silenced with less than ten keys"
   expect(await page.evaluate(() => "isSamePage" in globalThis)).toBe(true);
 });
 
-test("a link shows the same to somebody else, who cannot change it", async () => {
+test("a shared link shows a viewer the same page, read-only", async () => {
   const from = new Date(Date.now() - 3_600_000).toISOString();
   await page.goto(`/alerts?by=alert&q=proc.name+%3D+cat&columns=proc.pname,user.name&from=${from}`);
   await page.getByRole("row", { name: /cat \/etc\/shadow/ }).click();
@@ -100,21 +100,21 @@ test("a link shows the same to somebody else, who cannot change it", async () =>
   await viewer.getByRole("heading", { name: /\d open incidents?/ }).waitFor();
   await viewer.goto(page.url().replace(member(0).url, member(1).url));
   await viewer.getByRole("article").getByText("Part of an exercise").waitFor();
-  const shown = async (window: Page) => [
-    await window.getByRole("grid").innerText(),
-    await window.getByRole("article").getByRole("heading").allInnerTexts(),
-    await window.getByRole("search").innerText(),
+  const content = async (tab: Page) => [
+    await tab.getByRole("grid").innerText(),
+    await tab.getByRole("article").getByRole("heading").allInnerTexts(),
+    await tab.getByRole("search").innerText(),
   ];
-  // The table and each section load independently, in both windows.
-  await vi.waitFor(async () => expect(await shown(viewer)).toEqual(await shown(page)), 20_000);
-  const denied = "Requires the role analyst. You have the role viewer.";
+  // The table and each section load independently, in both tabs.
+  await vi.waitFor(async () => expect(await content(viewer)).toEqual(await content(page)), 20_000);
+  const deniedReason = "Requires the analyst role. Your role is viewer.";
   const note = viewer.getByRole("button", { name: /Note/ });
   expect(await note.isDisabled()).toBe(true);
-  expect(await note.getAttribute("title")).toBe(denied);
-  const columns = [page, viewer].map(async (window) => {
-    await window.keyboard.press("Escape");
-    await window.getByRole("columnheader", { name: "proc.pname" }).waitFor();
-    return window.getByRole("grid").innerText();
+  expect(await note.getAttribute("title")).toBe(deniedReason);
+  const columns = [page, viewer].map(async (tab) => {
+    await tab.keyboard.press("Escape");
+    await tab.getByRole("columnheader", { name: "proc.pname" }).waitFor();
+    return tab.getByRole("grid").innerText();
   });
   expect(await columns[1]).toBe(await columns[0]);
 
@@ -122,7 +122,7 @@ test("a link shows the same to somebody else, who cannot change it", async () =>
   await viewer.getByRole("link", { name: "Open incident" }).click();
   const acknowledge = viewer.getByRole("button", { name: /Acknowledge/ });
   expect(await acknowledge.isDisabled()).toBe(true);
-  expect(await acknowledge.getAttribute("title")).toBe(denied);
+  expect(await acknowledge.getAttribute("title")).toBe(deniedReason);
   await viewer.context().close();
 });
 
@@ -139,7 +139,7 @@ test("rows do not move while 200 alerts arrive", async () => {
   await page.getByRole("row", { name: /New binary executed/ }).waitFor();
 });
 
-test("A acknowledges the focused row although more severe ones have arrived", async () => {
+test("pressing A acknowledges the focused row even after more severe rows arrive", async () => {
   await page.goto("/");
   const row = page.getByRole("row", { name: /Process traced with ptrace/ });
   await row.focus();
@@ -149,7 +149,7 @@ test("A acknowledges the focused row although more severe ones have arrived", as
     { priority: "Emergency", rule: "Nobody has seen this", hostname: "db-9", fields, tags: [] },
   ]);
   await page
-    .getByRole("button", { name: "1 new or changed, emergency: show" })
+    .getByRole("button", { name: "Show 1 new or changed (emergency)" })
     .waitFor({ timeout: 25_000 });
   expect(await row.boundingBox()).toEqual(before);
   await page.keyboard.press("a");
@@ -158,7 +158,7 @@ test("A acknowledges the focused row although more severe ones have arrived", as
   expect(await page.locator("tbody.acknowledged tr:not(.heading)").count()).toBe(1);
 });
 
-test("a note that cannot be saved is kept", async () => {
+test("keeps a note's text if saving fails", async () => {
   await page.getByRole("row", { name: /Nobody has seen this/ }).focus();
   const error = { code: "unavailable", message: "not the leader", hint: "" };
   await page.route(
@@ -178,28 +178,28 @@ test("a note that cannot be saved is kept", async () => {
   await dialog.waitFor({ state: "detached" });
 });
 
-test("Follow shows an alert of the agent without reload, also under the pointer", async () => {
+test("follow mode shows new agent alerts even while the list is hovered", async () => {
   await page.goto("/live");
   await page.getByRole("switch", { name: "Follow", checked: true }).waitFor();
   await page.getByRole("row").nth(2).hover();
-  await runInPod(HOSTILE);
+  await sendPodExec(HOSTILE);
   await page.getByRole("row", { name: /Command run in a pod/ }).waitFor();
 });
 
-test("text from attackers is shown literally", async () => {
+test("escapes attacker-controlled text", async () => {
   const fields = { "proc.cmdline": HOSTILE, "proc.name": "x".repeat(65_536), [HOSTILE]: HOSTILE };
   await sendAlerts([
     { priority: "Critical", rule: HOSTILE, hostname: HOSTILE, tags: [HOSTILE], fields },
   ]);
   for (const path of ["/", "/incidents", "/alerts?by=alert", "/alerts"]) {
     await page.goto(path);
-    await page.getByText(SHOWN).filter({ visible: true }).first().waitFor();
+    await page.getByText(ESCAPED).filter({ visible: true }).first().waitFor();
   }
-  await page.getByRole("row", { name: SHOWN }).first().click();
+  await page.getByRole("row", { name: ESCAPED }).first().click();
   const alert = page.getByRole("article");
-  await alert.getByRole("heading", { name: SHOWN }).waitFor();
+  await alert.getByRole("heading", { name: ESCAPED }).waitFor();
   await alert.getByRole("link", { name: "Open incident" }).click();
-  await page.locator(".summary").getByRole("link", { name: SHOWN }).waitFor();
+  await page.locator(".summary").getByRole("link", { name: ESCAPED }).waitFor();
   await page.goto("/alerts");
   await page.getByText("Export", { exact: true }).click();
   const download = page.waitForEvent("download");
@@ -216,21 +216,21 @@ test("text from attackers is shown literally", async () => {
   expect(table).not.toContain("\u202e");
 });
 
-test("a rule bundle shows its changes, and an admin rolls it back", async () => {
+test("shows a rule bundle's diff and lets an admin roll it back", async () => {
   const env = { ...process.env, TIERCEL_SERVER: member(0).url };
-  const rules = (words: string[], input = "") =>
-    execFileSync(tiercelctl, ["rules", ...words], { env, input });
+  const rules = (args: string[], input = "") =>
+    execFileSync(tiercelctl, ["rules", ...args], { env, input });
   const file = (program: string) =>
     `- rule: Miner\n  desc: d\n  condition: evt.type = execve and proc.name = ${program}\n  output: o\n  priority: ERROR\n`;
   rules(["keygen", process.env.TIERCEL_SIGNING_KEY ?? ""]);
-  // The bundles lack the default rules that the agent runs.
+  // These bundles omit the default rules that the agent is running.
   const push = ["push", "-", "--remove-rules"];
   rules([...push, "--canary-period=0s"], file("xmrig"));
   rules([...push, "--canary=canary=true", `--comment=${HOSTILE}`], file("minerd"));
   await page.goto("/rules");
   await page.getByRole("link", { name: "Version 2" }).click();
   await page.getByText(/^\+.*minerd/).waitFor();
-  await page.getByText(SHOWN).waitFor();
+  await page.getByText(ESCAPED).waitFor();
   expect(await page.getByRole("button", { name: "Roll back" }).isDisabled()).toBe(true);
   expect(await violationsInBothThemes(page, "bundle")).toEqual([]);
 
@@ -244,7 +244,7 @@ test("a rule bundle shows its changes, and an admin rolls it back", async () => 
   await admin.context().close();
 });
 
-test("a silence ends at a chosen local time, and links to its last match", async () => {
+test("a silence ends at the selected local time and links to its last match", async () => {
   const tokyo = await openPage(browser, 0, {
     storageState: await page.context().storageState(),
     timezoneId: "Asia/Tokyo",
@@ -260,18 +260,18 @@ test("a silence ends at a chosen local time, and links to its last match", async
   await row.getByTitle(`${day}T09:30:00`).waitFor();
   await row.getByText("never").waitFor();
   await sendAlerts(DAY_ALERTS.filter(({ fields }) => fields["proc.name"] === "nmap"));
-  const silenced = async () =>
+  const fetchSilencedAlerts = async () =>
     (await tokyo.request.get("/api/v1/alerts?condition=outcome+%3D+silenced")).text();
-  await expect.poll(silenced, { timeout: 20_000 }).toContain("nmap");
+  await expect.poll(fetchSilencedAlerts, { timeout: 20_000 }).toContain("nmap");
   await tokyo.reload();
   await row.getByRole("link", { name: /ago/ }).click();
   await tokyo.getByRole("heading", { name: "Network reconnaissance tool started" }).waitFor();
   await tokyo.context().close();
 });
 
-test("a silence starts in the future, recurs, and is edited", async () => {
+test("schedules and edits a recurring silence", async () => {
   const day = new Date(Date.now() + 2 * 86_400_000).toISOString().slice(0, 10);
-  const stored = async () => {
+  const fetchSilences = async () => {
     const silences: { comment: string }[] = await (
       await page.request.get("/api/v2/silences")
     ).json();
@@ -279,28 +279,28 @@ test("a silence starts in the future, recurs, and is edited", async () => {
   };
   await page.goto("/silences?new=proc.name+%3D+borg&comment=Nightly");
   await page.getByLabel(/^Start/).fill(`${day}T02:00`);
-  await page.getByLabel("Recurs").selectOption("1day");
+  await page.getByLabel("Repeat").selectOption("1day");
   await page.getByRole("button", { name: "Create silence" }).click();
-  // The next silence would start now.
+  // The form resets, so the start time is empty again.
   await expect.poll(() => page.getByLabel(/^Start/).inputValue(), { timeout: 20_000 }).toBe("");
   await page
     .getByRole("row", { name: /Nightly.*for 2h every day/ })
     .getByRole("button", { name: "Edit" })
     .click();
-  const [created] = await stored();
-  await page.getByRole("button", { name: "8 h" }).click();
+  const [created] = await fetchSilences();
+  await page.getByRole("button", { name: "8h" }).click();
   expect(await violationsInBothThemes(page, "silence-edit")).toEqual([]);
   await page.getByRole("button", { name: "Save silence" }).click();
   await page.getByRole("row", { name: /pending.*Nightly.*for 8h every day/ }).waitFor();
-  const changed = {
+  const changes = {
     recurrence: { every: "1day", duration: "8h" },
     updatedAt: expect.anything(),
     endsAt: expect.anything(),
   };
-  expect(await stored()).toEqual([{ ...created, ...changed }]);
+  expect(await fetchSilences()).toEqual([{ ...created, ...changes }]);
 });
 
-test("agents have a trend and are exported", async () => {
+test("shows agent trends and exports the agent list", async () => {
   await page.goto("/agents/web-1");
   await page.getByRole("img", { name: /^[1-9]\d* alerts/ }).waitFor();
   await takeScreenshots(page, "agent");
@@ -311,10 +311,10 @@ test("agents have a trend and are exported", async () => {
   ]);
 });
 
-test("an admin sees the agents of each member, and adds a member", async () => {
+test("an admin can see per-member agent counts and add a member", async () => {
   const admin = await openPage(browser);
   await logIn(admin, "operator");
-  // The link has a badge if a component is degraded, as the disk of a busy machine can be.
+  // The link has a badge if a component is degraded, such as the disk on a busy machine.
   await admin
     .getByRole("navigation", { name: "Pages" })
     .getByRole("link", { name: /^Cluster/ })
@@ -325,17 +325,15 @@ test("an admin sees the agents of each member, and adds a member", async () => {
     "0",
     "1",
   ]);
-  await admin.getByLabel("It already has a certificate").check();
-  await admin
-    .getByLabel("Name in its certificate")
-    .fill(await admin.locator("td").first().innerText());
+  await admin.getByLabel("The member already has a certificate").check();
+  await admin.getByLabel("Certificate name").fill(await admin.locator("td").first().innerText());
   await admin.getByLabel("Address for other members").fill("127.0.0.1:1");
   await admin.getByLabel("Address for agents").fill("127.0.0.1:2");
   await admin.keyboard.press("Enter");
   await admin.getByRole("dialog").getByText("already has this name").waitFor();
   expect(await violations(admin)).toEqual([]);
   await takeScreenshots(admin, "add-member");
-  await admin.getByLabel("Name in its certificate").fill("aggregator-4");
+  await admin.getByLabel("Certificate name").fill("aggregator-4");
   await admin.keyboard.press("Enter");
   await admin.getByText("shown only once").waitFor();
   await admin.getByRole("button", { name: "Close" }).click();
@@ -343,14 +341,14 @@ test("an admin sees the agents of each member, and adds a member", async () => {
   await admin.context().close();
 });
 
-test("an admin gets the command with which a new host joins", async () => {
+test("an admin gets the join command for a new host", async () => {
   const admin = await openPage(browser);
   await logIn(admin, "operator");
   await admin.getByRole("navigation", { name: "Pages" }).waitFor();
   await admin.goto("/cluster");
   await admin.getByRole("button", { name: "Add member" }).click();
 
-  // The members of this cluster lack the keys of the CAs, so they refuse to set up a host.
+  // These members don't have the CA keys, so they refuse to set up a host.
   const request = admin.waitForRequest("**/v1/cluster/members");
   await admin.getByLabel("DNS name or IP address").fill(" fd00::5 ");
   await admin.keyboard.press("Enter");
@@ -362,7 +360,7 @@ test("an admin gets the command with which a new host joins", async () => {
   });
   await admin.getByRole("dialog").getByRole("alert").waitFor();
 
-  // Without the request for the keys, they create a token. The test of the tutorials uses the keys.
+  // Without `needs_keys`, they issue a token. The tutorial test covers key transfer.
   await admin.route("**/v1/cluster/members", (route) =>
     route.continue({ postData: { ...route.request().postDataJSON(), needs_keys: false } }),
   );
@@ -377,11 +375,11 @@ test("an admin gets the command with which a new host joins", async () => {
   await admin.context().close();
 });
 
-async function takeScreenshots(window: Page, name: string): Promise<void> {
-  await window.setViewportSize(PHONE);
-  await takeScreenshot(window, `${name}-phone`);
-  await window.setViewportSize(DESKTOP);
-  await takeScreenshot(window, `${name}-light`);
+async function takeScreenshots(tab: Page, name: string): Promise<void> {
+  await tab.setViewportSize(PHONE);
+  await takeScreenshot(tab, `${name}-phone`);
+  await tab.setViewportSize(DESKTOP);
+  await takeScreenshot(tab, `${name}-light`);
 }
 
 const PATHS = [
@@ -400,7 +398,7 @@ const PATHS = [
 test.each(PATHS)("/%s is accessible", async (path) => {
   await page.goto(`/${path}`);
   await page.getByRole("main").waitFor();
-  await page.waitForTimeout(500); // a section that is still loading shows a placeholder by then
+  await page.waitForTimeout(500); // Give loading placeholders time to appear.
   await page.getByRole("status", { name: "Loading" }).first().waitFor({ state: "detached" });
   await checkAccessibility(page, path || "overview");
 });
@@ -423,7 +421,7 @@ test("dialogs are accessible", async () => {
   }
 });
 
-test("a key right after Escape opens its dialog", async () => {
+test("a shortcut pressed right after Escape opens its dialog", async () => {
   await page.getByRole("link", { name: "Open incident" }).click();
   await page.getByRole("heading", { name: "Timeline" }).waitFor();
   for (const key of [{ key: "n" }, { key: "k", ctrlKey: true }]) {
@@ -442,11 +440,11 @@ test("a key right after Escape opens its dialog", async () => {
   }
 });
 
-test("the page says whether a silence was created while the leader failed", async () => {
+test("reports whether a silence was created during a leader failure", async () => {
   const { leader } = await (await page.request.get("/api/v1/status")).json();
   const [follower, other] = members
-    .map((_, position) => position)
-    .filter((position) => position !== leader - 1);
+    .map((_, index) => index)
+    .filter((index) => index !== leader - 1);
   const storageState = await page.context().storageState();
   await page.context().close();
   page = await openPage(browser, follower, { storageState });
@@ -455,7 +453,7 @@ test("the page says whether a silence was created while the leader failed", asyn
   const { pid } = member(leader - 1);
   process.kill(pid, "SIGSTOP");
   await page.getByRole("button", { name: "Create silence" }).click();
-  await page.waitForTimeout(200); // the leader has the request
+  await page.waitForTimeout(200); // Let the request reach the leader.
   process.kill(pid, "SIGKILL");
   const created = page.getByRole("row", { name: /Debugging/ });
   await created.or(page.getByText("The silence was not created.")).waitFor({ timeout: 60_000 });
@@ -466,15 +464,18 @@ test("the page says whether a silence was created while the leader failed", asyn
 });
 
 test("logging out ends the session on every member", async () => {
-  const copied = await openPage(browser, 0, { storageState: await page.context().storageState() });
+  const sessionCopy = await openPage(browser, 0, {
+    storageState: await page.context().storageState(),
+  });
   await page.goto("/");
   await page.getByRole("banner").getByText("analyst", { exact: true }).click();
   await page.getByRole("button", { name: "Log out", exact: true }).click();
   await page.getByLabel("Password").waitFor();
   const statuses = members.map(async ({ url }) => {
     // A follower checks sessions against its own state. A linearizable read makes it catch up.
-    await copied.request.get(`${url}/api/v1/counters`).catch(() => null);
-    const response = await copied.request.get(`${url}/api/v1/session`).catch(() => null); // one member has failed
+    await sessionCopy.request.get(`${url}/api/v1/counters`).catch(() => null);
+    // One member is down.
+    const response = await sessionCopy.request.get(`${url}/api/v1/session`).catch(() => null);
     return response?.status();
   });
   expect((await Promise.all(statuses)).filter(Boolean)).toEqual([401, 401]);
@@ -482,6 +483,6 @@ test("logging out ends the session on every member", async () => {
   await page.getByLabel("Password").waitFor();
 });
 
-test("no script failed, nothing was blocked, and no request left the server", () => {
+test("no script errors, CSP violations or external requests occurred", () => {
   expect(problems).toEqual([]);
 });

@@ -1,18 +1,18 @@
-/** Stopping a real container from the page of its incident. */
+/** Stops a real container from its incident page. */
 import { existsSync, readFileSync } from "node:fs";
 import type { Browser, Page } from "playwright-core";
 import { afterAll, beforeAll, expect, test } from "vitest";
 import type { AuditLog, Incidents, RunningProcesses } from "../../src/api/types";
-import { checkAccessibility, launch, logIn, openPage, problems } from "./session";
+import { checkAccessibility, launchBrowser, logIn, openPage, problems } from "./session";
 
-/** The file that lists the processes of the container. */
+/** The file that lists the container's processes. */
 const processesFile = `${process.env.TIERCEL_CONTAINER_CGROUP}/cgroup.procs`;
 const isRunning = () => existsSync(processesFile) && readFileSync(processesFile, "utf8") !== "";
 
 let browser: Browser;
 
 beforeAll(async () => {
-  browser = await launch();
+  browser = await launchBrowser();
 });
 
 afterAll(() => browser?.close());
@@ -32,7 +32,7 @@ async function openIncident(user: string): Promise<[Page, string]> {
   return [page, id];
 }
 
-test.each(["viewer", "analyst"])("a %s can do nothing", async (user) => {
+test.each(["viewer", "analyst"])("the %s role cannot take response actions", async (user) => {
   const [page, id] = await openIncident(user);
   expect(
     await page
@@ -59,7 +59,7 @@ test.each(["viewer", "analyst"])("a %s can do nothing", async (user) => {
   expect(isRunning()).toBe(true);
 });
 
-test("a responder isolates a container, undoes that, and kills it", async () => {
+test("a responder can isolate a container, undo the isolation and kill it", async () => {
   const [page] = await openIncident("responder");
   const dialog = page.getByRole("dialog");
 
@@ -67,7 +67,7 @@ test("a responder isolates a container, undoes that, and kills it", async () => 
     .getByRole("button", { name: /^Isolate PID/ })
     .first()
     .click();
-  await dialog.getByText(/would isolate container .* That is 2 processes/).waitFor();
+  await dialog.getByText(/would isolate container .* This affects 2 processes/).waitFor();
   await dialog.getByText("sleep 600", { exact: true }).waitFor();
   await dialog.getByLabel("Reason").fill("until we know more");
   await dialog.getByRole("button", { name: "Isolate" }).click();
@@ -81,16 +81,16 @@ test("a responder isolates a container, undoes that, and kills it", async () => 
     .getByRole("button", { name: /^Kill PID/ })
     .first()
     .click();
-  await dialog.getByLabel("Its container").check();
+  await dialog.getByLabel("The entire container").check();
   await dialog.getByText(/would kill container/).waitFor();
   await dialog.getByLabel("Reason").fill("it is an implant");
   await checkAccessibility(page, "response-dialog");
   expect(isRunning()).toBe(true);
   await dialog.getByRole("button", { name: "Kill" }).click();
 
-  await page.getByText("No process of this origin runs").waitFor();
+  await page.getByText("No running processes from this origin").waitFor();
   expect(isRunning()).toBe(false);
-  await page.getByText(/web-1, asked by responder: killed container/).waitFor();
+  await page.getByText(/web-1, requested by responder: killed container/).waitFor();
   await page.getByText("it is an implant").waitFor();
   await checkAccessibility(page, "response-done");
 

@@ -1,4 +1,4 @@
-/** The cluster, browsers with logged-in users, and what every page must fulfil. */
+/** Browser test helpers: cluster access, login, and checks that every page must pass. */
 import { createHash, X509Certificate } from "node:crypto";
 import { readFileSync } from "node:fs";
 import { createRequire } from "node:module";
@@ -6,7 +6,7 @@ import { join } from "node:path";
 import { type Browser, type BrowserContextOptions, chromium, type Page } from "playwright-core";
 import { expect } from "vitest";
 
-function environment(name: string): string {
+function requireEnv(name: string): string {
   const value = process.env[name];
   if (!value) throw new Error(`${name} is not set; run the test through tests/operations/web.rs`);
   return value;
@@ -18,60 +18,58 @@ interface Member {
   pid: number;
 }
 
-export const members: Member[] = JSON.parse(environment("TIERCEL_MEMBERS"));
-export const tiercelctl = environment("TIERCELCTL");
+export const members: Member[] = JSON.parse(requireEnv("TIERCEL_MEMBERS"));
+export const tiercelctl = requireEnv("TIERCELCTL");
 export const DESKTOP = { width: 1440, height: 900 };
 export const PHONE = { width: 390, height: 844 };
-const password = environment("TIERCEL_PASSWORD");
+const password = requireEnv("TIERCEL_PASSWORD");
 const axe = readFileSync(createRequire(import.meta.url).resolve("axe-core/axe.min.js"), "utf8");
 
-export function member(position: number): Member {
-  const found = members[position];
-  if (!found) throw new Error(`the cluster has no member ${position}`);
+export function member(index: number): Member {
+  const found = members[index];
+  if (!found) throw new Error(`the cluster has no member ${index}`);
   return found;
 }
 
-export async function launch(): Promise<Browser> {
-  // Chromium caches no files of a server that it does not trust.
-  const { publicKey } = new X509Certificate(readFileSync(environment("TIERCEL_SERVER_CERT")));
+export async function launchBrowser(): Promise<Browser> {
+  // Trust the server's key, because Chromium doesn't cache files from untrusted servers.
+  const { publicKey } = new X509Certificate(readFileSync(requireEnv("TIERCEL_SERVER_CERT")));
   const key = createHash("sha256").update(publicKey.export({ type: "spki", format: "der" }));
   // Tests run as root in containers, where Chromium has no sandbox.
   const args = ["--no-sandbox", `--ignore-certificate-errors-spki-list=${key.digest("base64")}`];
-  return chromium.launch({ executablePath: environment("CHROMIUM"), args });
+  return chromium.launch({ executablePath: requireEnv("CHROMIUM"), args });
 }
 
-/** Writes a screenshot of the page, for comparison with its design. */
+/** Saves a screenshot for comparison with the design. */
 export async function takeScreenshot(page: Page, name: string): Promise<void> {
-  await page.screenshot({ path: join(environment("TIERCEL_SCREENSHOTS"), `${name}.png`) });
+  await page.screenshot({ path: join(requireEnv("TIERCEL_SCREENSHOTS"), `${name}.png`) });
 }
 
-/** The timeout of one browser action. It is long, because the machine may be busy. */
-const STEP_MS = 20_000;
+/** Generous, because the machine may be busy. */
+const ACTION_TIMEOUT_MS = 20_000;
 
-/** Problems of all pages: errors in scripts, blocked content, and requests to other servers. */
+/** Script errors, CSP violations and external requests, collected across all pages. */
 export const problems: string[] = [];
 
 /**
- * Opens a browser window without cookies on the cluster member at `position`. A later login works
- * on all members, because they differ only in the port and so share cookies.
+ * Opens a fresh browser context for the member at `index`. A login is valid on all members,
+ * because they differ only by port and therefore share cookies.
  */
 export async function openPage(
   browser: Browser,
-  position = 0,
+  index = 0,
   options: BrowserContextOptions = {},
 ): Promise<Page> {
-  const { url } = member(position);
+  const { url } = member(index);
   const context = await browser.newContext({
     baseURL: url,
     ignoreHTTPSErrors: true,
     viewport: DESKTOP,
     ...options,
   });
-  context.setDefaultTimeout(STEP_MS);
+  context.setDefaultTimeout(ACTION_TIMEOUT_MS);
   const page = await context.newPage();
 
-  // Script errors, dialogs, violations of the Content Security Policy and requests to other servers
-  // are recorded as problems.
   page.on("pageerror", (error) => problems.push(`${page.url()}: ${error}`));
   page.on("dialog", (dialog) =>
     problems.push(`${page.url()}: a script in an alert was executed: ${dialog.message()}`),
@@ -88,12 +86,12 @@ export async function openPage(
 
 export async function logIn(page: Page, name: string, secret = password): Promise<void> {
   await page.goto("/login");
-  await page.getByLabel("User name").fill(name);
+  await page.getByLabel("Username").fill(name);
   await page.getByLabel("Password").fill(secret);
   await page.getByRole("button", { name: "Log in", exact: true }).click();
 }
 
-export interface SentAlert {
+export interface TestAlert {
   priority: string;
   rule: string;
   hostname: string;
@@ -101,20 +99,20 @@ export interface SentAlert {
   fields: Record<string, string>;
 }
 
-/** Sends alerts as Falco's http_output does. */
-export async function sendAlerts(alerts: SentAlert[], position = 1): Promise<void> {
-  const documents = alerts.map(({ fields, ...alert }) => ({
+/** Sends alerts in the format of Falco's `http_output`. */
+export async function sendAlerts(alerts: TestAlert[], index = 1): Promise<void> {
+  const payloads = alerts.map(({ fields, ...alert }) => ({
     ...alert,
     output: `${alert.rule} | command=${fields["proc.cmdline"]}`,
     output_fields: fields,
     source: "syscall",
     time: new Date().toISOString(),
   }));
-  await post(member(position).httpInput, documents);
+  await post(member(index).httpInput, payloads);
 }
 
-/** Sends an event to the agent as an API server of Kubernetes does. */
-export async function runInPod(command: string): Promise<void> {
+/** Sends the agent a pod exec audit event, as a Kubernetes API server would. */
+export async function sendPodExec(command: string): Promise<void> {
   const event = {
     kind: "Event",
     apiVersion: "audit.k8s.io/v1",
@@ -127,17 +125,17 @@ export async function runInPod(command: string): Promise<void> {
     objectRef: { resource: "pods", subresource: "exec", name: "checkout", namespace: "shop" },
     responseStatus: { code: 101 },
   };
-  await post(environment("TIERCEL_AUDIT_WEBHOOK"), { kind: "EventList", items: [event] });
+  await post(requireEnv("TIERCEL_AUDIT_WEBHOOK"), { kind: "EventList", items: [event] });
 }
 
-async function post(url: string, document: unknown): Promise<void> {
+async function post(url: string, payload: unknown): Promise<void> {
   const headers = { "Content-Type": "application/json" };
-  const response = await fetch(url, { method: "POST", headers, body: JSON.stringify(document) });
+  const response = await fetch(url, { method: "POST", headers, body: JSON.stringify(payload) });
   if (!response.ok)
     throw new Error(`${url} rejected the request: ${response.status} ${await response.text()}`);
 }
 
-/** Returns the violations of WCAG on the current page. */
+/** Returns the current page's WCAG violations. */
 export async function violations(page: Page): Promise<string[]> {
   await page.evaluate(axe);
   return page.evaluate(async () => {
@@ -150,7 +148,7 @@ export async function violations(page: Page): Promise<string[]> {
   });
 }
 
-/** Returns the WCAG violations in the dark and the light theme, and takes a screenshot of each. */
+/** Returns the WCAG violations in the dark and light themes, and takes a screenshot of each. */
 export async function violationsInBothThemes(page: Page, name: string): Promise<string[]> {
   // A panel can appear before the page behind it has loaded its heading.
   await page.locator("h1").first().waitFor({ state: "attached" });

@@ -1,5 +1,7 @@
-// Runs one case of single sign-on: cases.mjs CASE. The Rust test of that name starts the aggregator, and compares the
-// lines "rejected: REASON" with its log.
+// Runs one single sign-on test case. Usage: cases.mjs CASE
+//
+// The corresponding Rust test starts the aggregator and checks its log against the "rejected:
+// REASON" lines printed here.
 
 import assert from "node:assert/strict";
 import { chromium } from "playwright-core";
@@ -10,25 +12,27 @@ import {
   EXTERNAL_URL,
   logIn,
   newKey,
+  reissueIdToken,
   rotateKey,
-  signAgain,
   start,
 } from "./provider.mjs";
 
-const person = (sub, name, ...groups) => ({ sub, claims: { preferred_username: name, groups } });
-const ada = person("1", "ada", "dev", "soc");
+const account = (sub, name, ...groups) => ({ sub, claims: { preferred_username: name, groups } });
+const ada = account("1", "ada", "dev", "soc");
 const bearer = ({ token }) => client({ authorization: `Bearer ${token}` });
 
-/** `reason` must be in the log, and `code` selects the text on the login page. */
+/** `reason` must appear in the log, and `code` selects the login page's error message. */
 function assertRejected({ url, status }, reason, code = "failed") {
   assert.deepEqual([url, status], [`${EXTERNAL_URL}/login#error=${code}`, 401], reason);
   console.log(`rejected: ${reason}`);
 }
 
-/** Changes the responses of the provider for one path. */
-const at = (path, change) => ({ intercept: (context) => context.path === path && change(context) });
-const replace = (path, response) => at(path, (context) => Object.assign(context, response));
-const extend = (path, keys) => at(path, (context) => Object.assign(context.body, keys));
+/** Intercepts the provider's responses for one path. */
+const intercept = (path, change) => ({
+  intercept: (context) => context.path === path && change(context),
+});
+const replace = (path, response) => intercept(path, (context) => Object.assign(context, response));
+const extend = (path, fields) => intercept(path, (context) => Object.assign(context.body, fields));
 
 async function groups() {
   const page = "/alerts?condition=proc.name%3Dcat";
@@ -39,7 +43,7 @@ async function groups() {
     "admin",
   );
   assertRejected(
-    await logIn(person("3", "eve", "sales")),
+    await logIn(account("3", "eve", "sales")),
     "no role in `api.oidc.roles`",
     "no_role",
   );
@@ -58,41 +62,44 @@ async function groups() {
     assert.deepEqual([new URL(url).origin, status], [EXTERNAL_URL, 200], site);
   }
 
-  // A browser also checks which cookies it sends after a redirect from another site.
+  // Use a real browser too, since it restricts which cookies are sent after a cross-site redirect.
   const executablePath = process.env.CHROMIUM;
   const rule = `MAP ${new URL(EXTERNAL_URL).host} ${new URL(AGGREGATOR).host}`;
   const browser = await chromium.launch({
     executablePath,
     args: ["--no-sandbox", `--host-resolver-rules=${rule}`],
   });
-  const window = await browser.newPage({ ignoreHTTPSErrors: true });
-  await window.goto(EXTERNAL_URL + page);
-  await window.getByText("Log in with").click();
-  await window.locator("[name=login]").fill(ada.sub);
-  await window.locator("[name=password]").fill("any");
-  await window.locator("[type=submit]").click();
-  await window.getByText("Continue").click();
-  await window.getByText("ada", { exact: true }).waitFor();
-  assert.equal(window.url(), EXTERNAL_URL + page);
+  const tab = await browser.newPage({ ignoreHTTPSErrors: true });
+  await tab.goto(EXTERNAL_URL + page);
+  await tab.getByText("Log in with").click();
+  await tab.locator("[name=login]").fill(ada.sub);
+  await tab.locator("[name=password]").fill("any");
+  await tab.locator("[type=submit]").click();
+  await tab.getByText("Continue").click();
+  await tab.getByText("ada", { exact: true }).waitFor();
+  assert.equal(tab.url(), EXTERNAL_URL + page);
   await browser.close();
 }
 
 async function sameName() {
-  const lead = person("1", "kim", "leads");
+  const lead = account("1", "kim", "leads");
   const first = await logIn(lead);
   await first.call("POST", "/tokens", { name: "mine" });
-  const second = await logIn(person("2", "kim", "staff"));
-  const tooHigh = await second.call("POST", "/tokens", { name: "t", role: "admin" });
-  const own = await second.call("POST", "/tokens", { name: "own" });
-  const again = await logIn(lead);
-  const config = await bearer(tooHigh.token ? tooHigh : own)("GET", "/config");
-  assert.deepEqual({ create: tooHigh.status, config: config.status }, { create: 403, config: 403 });
+  const second = await logIn(account("2", "kim", "staff"));
+  const elevated = await second.call("POST", "/tokens", { name: "t", role: "admin" });
+  const ownToken = await second.call("POST", "/tokens", { name: "own" });
+  const repeatLogin = await logIn(lead);
+  const config = await bearer(elevated.token ? elevated : ownToken)("GET", "/config");
+  assert.deepEqual(
+    { create: elevated.status, config: config.status },
+    { create: 403, config: 403 },
+  );
   assert.notEqual(first.name, second.name);
-  assert.equal(again.name, first.name);
+  assert.equal(repeatLogin.name, first.name);
   assert.equal(
     (await first.call("GET", "/session")).role,
     "admin",
-    "the session of the first one continues",
+    "the first user's session is still valid",
   );
   const findMine = async (user) =>
     (await user.call("GET", "/tokens")).tokens.find(({ name }) => name === "mine");
@@ -109,42 +116,42 @@ async function sameName() {
     ["create token", "log in"],
   );
 
-  const renamed = await logIn(person("1", "Kim Novák", "leads"));
+  const renamed = await logIn(account("1", "Kim Novák", "leads"));
   assert.deepEqual([renamed.name, renamed.display_name], [first.name, "Kim Novák"]);
   assert.equal((await findMine(renamed)).user, renamed.name);
 
-  await logIn(person("2", "kim", "leads"));
+  await logIn(account("2", "kim", "leads"));
   assert.equal(
-    (await bearer(own)("GET", "/session")).role,
+    (await bearer(ownToken)("GET", "/session")).role,
     "viewer",
-    "the token is not promoted with its user",
+    "promoting a user does not promote their tokens",
   );
   assert.equal(
     (await first.call("PATCH", `/users/${second.name}`, { disabled: true })).status,
     200,
   );
-  assertRejected(await logIn(person("2", "another", "leads")), "is disabled", "disabled");
+  assertRejected(await logIn(account("2", "another", "leads")), "is disabled", "disabled");
 }
 
 async function otherUsers() {
-  const lead = await logIn(person("1", "kim", "leads"));
+  const lead = await logIn(account("1", "kim", "leads"));
   assert.equal((await lead.call("POST", "/users", { name: "root", role: "admin" })).status, 200);
-  const namesake = await logIn(person("2", "root", "staff"));
-  assert.deepEqual([namesake.role, namesake.name === "root"], ["viewer", false]);
-  const proxied = (name) => client({ "x-user": name })("GET", "/session");
-  assert.equal((await proxied("root")).role, "admin");
-  for (const name of ["kim", lead.name]) assert.equal((await proxied(name)).status, 401, name);
-  assert.notEqual((await logIn(person("3", lead.name, "staff"))).name, lead.name);
+  const ssoRoot = await logIn(account("2", "root", "staff"));
+  assert.deepEqual([ssoRoot.role, ssoRoot.name === "root"], ["viewer", false]);
+  const proxySession = (name) => client({ "x-user": name })("GET", "/session");
+  assert.equal((await proxySession("root")).role, "admin");
+  for (const name of ["kim", lead.name]) assert.equal((await proxySession(name)).status, 401, name);
+  assert.notEqual((await logIn(account("3", lead.name, "staff"))).name, lead.name);
   assert.equal(
     (await lead.call("POST", "/users", { name: "eve~0123abcd", role: "viewer" })).status,
     400,
   );
-  assert.equal((await lead.call("POST", `/users/${namesake.name}/reset-password`, {})).status, 409);
+  assert.equal((await lead.call("POST", `/users/${ssoRoot.name}/reset-password`, {})).status, 409);
 }
 
 async function email() {
   const claims = { email: "kim@example.org", groups: ["staff"] };
-  const verified = (token, info) => {
+  const withVerified = (token, info) => {
     return {
       sub: "1",
       claims,
@@ -159,40 +166,40 @@ async function email() {
     [undefined, "false"],
     ["false", undefined],
   ]) {
-    assertRejected(await logIn(verified(...flags)), "claim `email` is missing or not verified");
+    assertRejected(await logIn(withVerified(...flags)), "`email` claim is missing or unverified");
   }
-  assert.equal((await logIn(verified(true, "true"))).display_name, claims.email);
+  assert.equal((await logIn(withVerified(true, "true"))).display_name, claims.email);
 }
 
 async function audience() {
-  assert.equal((await logIn({ ...ada, edit: { aud: ["tiercel"] } })).status, 200);
+  assert.equal((await logIn({ ...ada, overrides: { aud: ["tiercel"] } })).status, 200);
   assert.equal(
-    (await logIn({ ...ada, edit: { aud: ["api", "tiercel"], azp: "tiercel" } })).status,
+    (await logIn({ ...ada, overrides: { aud: ["api", "tiercel"], azp: "tiercel" } })).status,
     200,
   );
   for (const azp of [undefined, "other"]) {
     assertRejected(
-      await logIn({ ...ada, edit: { aud: ["other", "tiercel"], azp } }),
+      await logIn({ ...ada, overrides: { aud: ["other", "tiercel"], azp } }),
       "issued for another client",
     );
   }
-  assertRejected(await logIn({ ...ada, edit: { aud: "other" } }), "Invalid audiences");
+  assertRejected(await logIn({ ...ada, overrides: { aud: "other" } }), "Invalid audiences");
 }
 
-/** The claims that each provider adds to the ID token and the user info, and the name that Tiercel shows. */
+/** Tests each provider's ID token and user info claims, and the resulting display name. */
 async function providers() {
   const [now, uuid, email] = [
     Math.floor(Date.now() / 1000),
     "5f0c2b1e-7d3a-4c58-9e61-0a4b8c2d7e93",
     "kim@example.org",
   ];
-  const named = { preferred_username: "kim", email, email_verified: true };
+  const profile = { preferred_username: "kim", email, email_verified: true };
   const guest = "kim_example.org#EXT#@tenant.example";
-  const forms = {
+  const fixtures = {
     keycloak: {
       sub: `f:${uuid}:kim`,
       token: {
-        ...named,
+        ...profile,
         typ: "ID",
         azp: "tiercel",
         acr: "1",
@@ -201,7 +208,7 @@ async function providers() {
         address: {},
         groups: ["/staff"],
       },
-      info: { ...named, realm_access: { roles: ["offline_access"] }, groups: ["/staff"] },
+      info: { ...profile, realm_access: { roles: ["offline_access"] }, groups: ["/staff"] },
       name: "kim",
     },
     entra: {
@@ -282,9 +289,9 @@ async function providers() {
       name: "tenant|kim",
     },
   };
-  for (const [provider, { sub, token, info, name }] of Object.entries(forms)) {
-    const session = await logIn({ sub, edit: token, ...extend("/me", info) });
-    // Google has no groups, and those of Cognito need `groups_claim`.
+  for (const [provider, { sub, token, info, name }] of Object.entries(fixtures)) {
+    const session = await logIn({ sub, overrides: token, ...extend("/me", info) });
+    // Google doesn't send groups, and Cognito's groups require `groups_claim`.
     const role = ["google", "cognito"].includes(provider) ? "viewer" : "analyst";
     assert.deepEqual([session.display_name, session.role], [name, role], provider);
     assert.equal((await session.call("POST", "/tokens", { name: "ci" })).status, 200, provider);
@@ -294,8 +301,8 @@ async function providers() {
     _claim_sources: { src1: { endpoint: "https://graph" } },
   };
   assertRejected(
-    await logIn({ sub: "1", edit: tooManyGroups }),
-    "only a reference to claim `groups`",
+    await logIn({ sub: "1", overrides: tooManyGroups }),
+    "a reference instead of the `groups` claim",
     "no_role",
   );
 }
@@ -310,41 +317,48 @@ async function groupsClaim() {
 }
 
 async function faults() {
-  const before = await logIn(ada);
+  const session = await logIn(ada);
   rotateKey();
-  assert.equal((await logIn(ada)).name, before.name);
+  assert.equal((await logIn(ada)).name, session.name);
 
   const discovery = "/.well-known/openid-configuration";
-  const unsigned = ({ body }) => {
+  const stripSignature = ({ body }) => {
     body.id_token = `${Buffer.from('{"alg":"none"}').toString("base64url")}.${body.id_token.split(".")[1]}.`;
   };
   const hang = async () => {
-    assert.equal((await before.call("GET", "/session")).status, 200, "other requests do not wait");
+    assert.equal(
+      (await session.call("GET", "/session")).status,
+      200,
+      "other requests are not blocked",
+    );
     await new Promise(() => {});
   };
   for (const [fault, reason] of [
-    [at("/token", ({ body }) => signAgain(body, {}, newKey())), "Signature verification failed"],
-    [at("/token", unsigned), "No signature"],
-    [{ edit: { exp: 1 } }, "Expired"],
-    [{ edit: { nonce: "other" } }, "Invalid nonce"],
-    [{ edit: { iss: "https://evil.example" } }, "Invalid issuer"],
-    [{ edit: { sub: "" }, ...extend("/me", { sub: "" }) }, "invalid claim `sub`"],
-    [extend("/token", { id_token: undefined }), "no ID token"],
+    [
+      intercept("/token", ({ body }) => reissueIdToken(body, {}, newKey())),
+      "Signature verification failed",
+    ],
+    [intercept("/token", stripSignature), "No signature"],
+    [{ overrides: { exp: 1 } }, "Expired"],
+    [{ overrides: { nonce: "other" } }, "Invalid nonce"],
+    [{ overrides: { iss: "https://evil.example" } }, "Invalid issuer"],
+    [{ overrides: { sub: "" }, ...extend("/me", { sub: "" }) }, "invalid `sub` claim"],
+    [extend("/token", { id_token: undefined }), "did not return an ID token"],
     [extend("/token", { id_token: "a.b.c" }), "Failed to parse"],
     [replace("/token", { status: 500, body: "broken" }), "500 Internal Server Error: broken"],
-    [replace("/token", { body: " ".repeat(17 << 20) }), "it is larger than"],
-    [at("/token", hang), "timed out"],
+    [replace("/token", { body: " ".repeat(17 << 20) }), "body exceeds"],
+    [intercept("/token", hang), "timed out"],
     [extend("/me", { sub: "2" }), "Invalid subject"],
     [replace("/me", { body: [] }), "failed to get the user info"],
     [replace("/jwks", { body: { keys: [] } }), "No matching key"],
     [
       replace(discovery, { body: "<html>", type: "html" }),
-      "failed to read the configuration of the provider",
+      "failed to fetch the provider configuration",
     ],
     [extend(discovery, { issuer: "https://evil.example" }), "unexpected issuer"],
-    [extend(discovery, { token_endpoint: "http://sso.example/token" }), "without TLS"],
-    [extend(discovery, { authorization_endpoint: "http://sso.example/auth" }), "without TLS"],
-    [at(discovery, hang), "timed out"],
+    [extend(discovery, { token_endpoint: "http://sso.example/token" }), "does not use TLS"],
+    [extend(discovery, { authorization_endpoint: "http://sso.example/auth" }), "does not use TLS"],
+    [intercept(discovery, hang), "timed out"],
   ]) {
     assertRejected(await logIn({ ...ada, ...fault }), reason);
   }

@@ -1,4 +1,5 @@
-// The certified provider `oidc-provider`, and a client that logs in like a browser.
+// A test identity provider built on the certified `oidc-provider` package, and a client that logs
+// in like a browser.
 
 import assert from "node:assert/strict";
 import { generateKeyPairSync, randomUUID, sign } from "node:crypto";
@@ -9,17 +10,18 @@ export const { AGGREGATOR, EXTERNAL_URL, ISSUER_URL, CLIENT_SECRET } = process.e
 export const CALLBACK = `${EXTERNAL_URL}/api/v1/login/oidc/callback`;
 
 /**
- * The person who logs in: `sub`; `claims` for ID token and user info, `id_token` and `userinfo` for one of them. Two keys
- * imitate other providers and faults: `edit` changes the claims of the ID token, which is then signed again, and
- * `intercept` changes any response.
+ * The user who is logging in, identified by `sub`. `claims` go in both the ID token and the user
+ * info, while `id_token` and `userinfo` add claims to only one of them. To simulate other providers
+ * and failures, `overrides` replaces ID token claims before re-signing, and `intercept` modifies
+ * any response.
  */
-let person;
+let account;
 let key;
-let handle;
+let handler;
 
 export const newKey = () => generateKeyPairSync("rsa", { modulusLength: 2048 }).privateKey;
 
-/** Starts the provider again, with another signing key. */
+/** Restarts the provider with a new signing key. */
 export function rotateKey() {
   key = newKey();
   const provider = new Provider(ISSUER_URL, {
@@ -29,34 +31,35 @@ export function rotateKey() {
     conformIdTokenClaims: false,
     findAccount: (_, sub) => ({
       accountId: sub,
-      claims: (use) => ({ sub, ...person.claims, ...person[use] }),
+      claims: (use) => ({ sub, ...account.claims, ...account[use] }),
     }),
   });
   for (const event of ["server_error", "grant.error"])
     provider.on(event, (_, error) => console.error(error));
   provider.use(async (context, next) => {
     await next();
-    if (context.path === "/token" && person.edit) signAgain(context.body, person.edit);
-    await person.intercept?.(context);
+    if (context.path === "/token" && account.overrides)
+      reissueIdToken(context.body, account.overrides);
+    await account.intercept?.(context);
   });
-  handle = provider.callback();
+  handler = provider.callback();
 }
 
-/** Changes claims of the ID token in a token response. */
-export function signAgain(tokens, claims, signingKey = key) {
+/** Overrides ID token claims in a token response and re-signs the token. */
+export function reissueIdToken(tokens, claims, signingKey = key) {
   const [header, payload] = tokens.id_token.split(".");
-  const changed = JSON.stringify({ ...JSON.parse(Buffer.from(payload, "base64url")), ...claims });
-  const signed = `${header}.${Buffer.from(changed).toString("base64url")}`;
-  tokens.id_token = `${signed}.${sign("sha256", Buffer.from(signed), signingKey).toString("base64url")}`;
+  const json = JSON.stringify({ ...JSON.parse(Buffer.from(payload, "base64url")), ...claims });
+  const message = `${header}.${Buffer.from(json).toString("base64url")}`;
+  tokens.id_token = `${message}.${sign("sha256", Buffer.from(message), signingKey).toString("base64url")}`;
 }
 
 export async function start() {
   rotateKey();
-  const server = createServer((request, response) => handle(request, response));
+  const server = createServer((request, response) => handler(request, response));
   await new Promise((resolve) => server.listen(new URL(ISSUER_URL).port, "127.0.0.1", resolve));
 }
 
-/** Opens a page and follows redirects, which `change` can change. */
+/** Opens a page and follows redirects, passing each through `browser.rewriteUrl`. */
 async function open(browser, url, options = {}) {
   const { origin } = new URL(url);
   assert([EXTERNAL_URL, ISSUER_URL].includes(origin), `redirected to another site: ${url}`);
@@ -64,7 +67,7 @@ async function open(browser, url, options = {}) {
   const cookies = browser.cookies[origin];
   const cookie = Object.entries(cookies).map((pair) => pair.join("="));
   const headers = { cookie: cookie.join("; "), ...options.headers };
-  // The external URL has no server.
+  // Nothing listens at the external URL, so send those requests directly to the aggregator.
   const response = await fetch(url.replace(EXTERNAL_URL, AGGREGATOR), {
     ...options,
     headers,
@@ -76,11 +79,11 @@ async function open(browser, url, options = {}) {
     else delete cookies[name];
   }
   const location = response.headers.get("location");
-  if (location) return open(browser, browser.change(new URL(location, url).href));
+  if (location) return open(browser, browser.rewriteUrl(new URL(location, url).href));
   return { url, status: response.status, text: await response.text() };
 }
 
-/** Returns a function that calls the API with the cookies of a browser, or with headers. */
+/** Returns a function that calls the API with the given headers or a browser's cookies. */
 export function client(headers, browser = { cookies: {} }) {
   return async (method, path, body) => {
     const options = {
@@ -93,16 +96,16 @@ export function client(headers, browser = { cookies: {} }) {
   };
 }
 
-/** Returns the URL after the login, the session, and `call` for further requests. */
-export async function logIn(next, returnTo = "/", change = (url) => url) {
-  person = next;
-  const browser = { cookies: {}, change };
+/** Logs in and returns the final URL, the session, and a `call` function for API requests. */
+export async function logIn(user, returnTo = "/", rewriteUrl = (url) => url) {
+  account = user;
+  const browser = { cookies: {}, rewriteUrl };
   let page = await open(
     browser,
     `${EXTERNAL_URL}/api/v1/login/oidc?return=${encodeURIComponent(returnTo)}`,
   );
   for (const form of [
-    { prompt: "login", login: person.sub, password: "any" },
+    { prompt: "login", login: account.sub, password: "any" },
     { prompt: "consent" },
   ]) {
     if (!page.url.startsWith(ISSUER_URL)) break;

@@ -1,4 +1,4 @@
-/** The frame of all dialogs that send a decision. */
+/** The shared wrapper for decision dialogs. */
 import type { ComponentChildren } from "preact";
 import { useRef } from "preact/hooks";
 import { Dialog } from "../dialog";
@@ -8,16 +8,16 @@ export const NOTE_LENGTH_MAX = 4000;
 interface Props {
   title: string;
   submitLabel: string;
-  /** Whether the dialog cannot be submitted yet, because a part of it is still loading. */
-  isWaiting?: boolean;
-  /** Sends the decision. Returns `null` or `false` if that failed. */
+  /** Disables submission while part of the dialog is still loading. */
+  isDisabled?: boolean;
+  /** Sends the decision. Resolves to `null` or `false` on failure. */
   send: (data: FormData) => Promise<unknown>;
   onClose: () => void;
   children: ComponentChildren;
 }
 
-/** The dialog closes only if `send` succeeds, so that a failure does not lose what the user wrote. */
-export function DecisionDialog({ title, submitLabel, isWaiting, send, onClose, children }: Props) {
+/** Closes only if `send` succeeds, so that a failure doesn't discard the user's input. */
+export function DecisionDialog({ title, submitLabel, isDisabled, send, onClose, children }: Props) {
   const isSending = useRef(false);
 
   const submit = async (data: FormData) => {
@@ -32,7 +32,7 @@ export function DecisionDialog({ title, submitLabel, isWaiting, send, onClose, c
     <Dialog title={title} onClose={onClose} onSubmit={submit}>
       {children}
       <div class="buttons">
-        <button type="submit" class="main" disabled={isWaiting}>
+        <button type="submit" class="main" disabled={isDisabled}>
           {submitLabel}
         </button>
         <button type="button" onClick={onClose}>

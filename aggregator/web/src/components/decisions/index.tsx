@@ -1,8 +1,8 @@
-/** Buttons, keys and dialogs that acknowledge, resolve, assign, silence and annotate incidents. */
+/** Controls for acknowledging, resolving, assigning, silencing and annotating incidents. */
 import { signal } from "@preact/signals";
-import { changeError, reasonOf } from "../../api/client";
-import { may, missingPermission } from "../../api/session";
-import { visible } from "../../format";
+import { changeError, errorMessage } from "../../api/client";
+import { can, missingPermission } from "../../api/session";
+import { sanitize } from "../../format";
 import { useKeys } from "../../keys";
 import { navigate, newSilenceUrl } from "../../url";
 import { DecisionDialog, NOTE_LENGTH_MAX } from "./dialog";
@@ -13,63 +13,62 @@ import "./decisions.css";
 
 const DIALOGS = { resolve: ResolveDialog, note: NoteDialog, assign: AssignDialog };
 
-const openedDialog = signal<{ kind: keyof typeof DIALOGS; subject: Subject } | null>(null);
+const activeDialog = signal<{ kind: keyof typeof DIALOGS; subject: Subject } | null>(null);
 
 export function openDialog(kind: keyof typeof DIALOGS, subject: Subject) {
-  openedDialog.value = { kind, subject };
+  activeDialog.value = { kind, subject };
 }
 
-/** Renders the dialog that an action has opened. The app mounts this component once. */
+/** Renders the active decision dialog. The app mounts this component once. */
 export function DecisionDialogs() {
-  if (!openedDialog.value) return null;
+  if (!activeDialog.value) return null;
 
-  const { kind, subject } = openedDialog.value;
-  const OpenedDialog = DIALOGS[kind];
+  const { kind, subject } = activeDialog.value;
+  const ActiveDialog = DIALOGS[kind];
   const close = () => {
-    openedDialog.value = null;
+    activeDialog.value = null;
   };
-  return <OpenedDialog subject={subject} onClose={close} />;
+  return <ActiveDialog subject={subject} onClose={close} />;
 }
 
-/** Acknowledges the incidents, and tells the user if one stays open because it has new findings. */
+/** Acknowledges the incidents and warns if any remain open because of new findings. */
 export async function acknowledge(subject: Subject) {
-  const decided = await decide(subject, { action: "acknowledge" });
+  const result = await decide(subject, { action: "acknowledge" });
 
-  const stillOpen = decided?.incidents.find(({ status }) => status === "open");
+  const stillOpen = result?.incidents.find(({ status }) => status === "open");
   if (stillOpen) {
-    changeError.value = `New findings have arrived in ${visible(stillOpen.name)}. The incident is assigned to you, but stays open until you acknowledge it again.`;
+    changeError.value = `There are new findings in ${sanitize(stillOpen.name)}. The incident is assigned to you but remains open until you acknowledge it again.`;
   }
 }
 
-/** Opens the form for a silence, filled in with the rules and the origin of the incidents. */
+/** Opens the silence form, prefilled with the incidents' rules and origin. */
 async function openSilenceForm(subject: Subject) {
   try {
     const { matchers } = await proposeSilence(subject, { administration: false });
     navigate(newSilenceUrl(matchers));
   } catch (error) {
-    changeError.value = `Failed to propose a silence: ${visible(reasonOf(error))}`;
+    changeError.value = `Failed to propose a silence: ${sanitize(errorMessage(error))}`;
   }
 }
 
-/** Binds the keys A, R, S and N to the actions on the selected incidents. */
+/** Binds the A, R, S and N shortcuts to the selected incidents. */
 export function useDecisionKeys(subject: Subject | null) {
   useKeys({
-    a: () => subject && may("acknowledge") && acknowledge(subject),
-    r: () => subject && may("acknowledge") && openDialog("resolve", subject),
-    s: () => subject && may("silence") && openSilenceForm(subject),
-    n: () => subject && may("acknowledge") && openDialog("note", subject),
+    a: () => subject && can("acknowledge") && acknowledge(subject),
+    r: () => subject && can("acknowledge") && openDialog("resolve", subject),
+    s: () => subject && can("silence") && openSilenceForm(subject),
+    n: () => subject && can("acknowledge") && openDialog("note", subject),
   });
 }
 
 /**
- * The buttons that act on incidents. `isOpen` says whether one of the incidents is open. Without
- * the permission, a button is disabled and its tooltip says why. The permission "acknowledge"
- * covers all decisions.
+ * The triage buttons, which all require the `acknowledge` permission. `isOpen` is true if any of
+ * the incidents is open.
  */
 export function DecisionButtons({ subject, isOpen }: { subject: Subject; isOpen: boolean }) {
-  const denied = missingPermission("acknowledge");
-  const permissionProps = { disabled: denied !== undefined, title: denied };
-  const number = subject.incidents.length > 1 ? ` ${subject.incidents.length}` : "";
+  const deniedReason = missingPermission("acknowledge");
+  const permissionProps = { disabled: deniedReason !== undefined, title: deniedReason };
+  const countSuffix = subject.incidents.length > 1 ? ` ${subject.incidents.length}` : "";
 
   return (
     <>
@@ -80,7 +79,7 @@ export function DecisionButtons({ subject, isOpen }: { subject: Subject; isOpen:
           {...permissionProps}
           onClick={() => acknowledge(subject)}
         >
-          Acknowledge{number} <kbd>A</kbd>
+          Acknowledge{countSuffix} <kbd>A</kbd>
         </button>
       ) : (
         <button
@@ -88,11 +87,11 @@ export function DecisionButtons({ subject, isOpen }: { subject: Subject; isOpen:
           {...permissionProps}
           onClick={() => decide(subject, { action: "reopen" })}
         >
-          Reopen{number}
+          Reopen{countSuffix}
         </button>
       )}
       <button type="button" {...permissionProps} onClick={() => openDialog("resolve", subject)}>
-        Resolve{number}… <kbd>R</kbd>
+        Resolve{countSuffix}… <kbd>R</kbd>
       </button>
       <button type="button" {...permissionProps} onClick={() => openDialog("note", subject)}>
         Note <kbd>N</kbd>
@@ -112,13 +111,13 @@ function NoteDialog({ subject, onClose }: DialogProps) {
 
   return (
     <DecisionDialog
-      title={`Note on ${visible(subject.name)}`}
+      title={`Note on ${sanitize(subject.name)}`}
       submitLabel="Add note"
       send={send}
       onClose={onClose}
     >
       <label class="field">
-        <span>Note for the timeline of the incident</span>
+        <span>Note for the incident timeline</span>
         <textarea name="note" rows={3} required maxLength={NOTE_LENGTH_MAX} />
       </label>
     </DecisionDialog>
@@ -131,13 +130,13 @@ function AssignDialog({ subject, onClose }: DialogProps) {
 
   return (
     <DecisionDialog
-      title={`Assign ${visible(subject.name)}`}
+      title={`Assign ${sanitize(subject.name)}`}
       submitLabel="Assign"
       send={send}
       onClose={onClose}
     >
       <label class="field">
-        <span>User name (empty: nobody)</span>
+        <span>Username (leave empty to unassign)</span>
         <input name="assignee" autocapitalize="none" spellcheck={false} />
       </label>
     </DecisionDialog>

@@ -1,72 +1,78 @@
 /**
- * The dialog that resolves incidents. A decision ends with its incident, so for expected activity
- * the dialog offers a silence.
+ * The Resolve dialog. A decision doesn't carry over to future incidents, so the dialog offers to
+ * silence expected activity.
  */
 import { useState } from "preact/hooks";
-import { change, changeError, RequestError, reasonOf, request, revision } from "../../api/client";
-import { may } from "../../api/session";
+import {
+  change,
+  changeError,
+  errorMessage,
+  RequestError,
+  request,
+  revision,
+} from "../../api/client";
+import { can } from "../../api/session";
 import type { Classification } from "../../api/types";
-import { count, visible } from "../../format";
+import { count, sanitize } from "../../format";
 import { DecisionDialog, NOTE_LENGTH_MAX } from "./dialog";
-import { loadNews, type News, NewsNotice } from "./news";
-import { type OfferedSilence, SilenceOffer } from "./silence-offer";
+import { type SilenceDraft, SilenceOffer } from "./silence-offer";
 import { StillRunning } from "./still-running";
-import { DECISIONS_PATH, requestFor, type Subject } from "./subject";
+import { DECISIONS_PATH, decisionRequest, type Subject } from "./subject";
+import { loadUnseenFindings, type UnseenFindings, UnseenFindingsNotice } from "./unseen-findings";
 
 const RESOLUTIONS = [
-  ["true_positive", "As attack", "The attack is over, and has been cleaned up."],
-  ["benign", "As expected once", "Alert again if it comes back."],
+  ["true_positive", "Confirmed attack", "The attack is over and has been cleaned up."],
+  ["benign", "Expected this time", "Alert me if it happens again."],
   ["silence", "This is expected", "Silence this activity from this origin."],
 ] as const;
 
 type Resolution = (typeof RESOLUTIONS)[number][0];
 
 export function ResolveDialog(props: { subject: Subject; onClose: () => void }) {
-  // The findings that have arrived since the user opened the dialog. Once the dialog shows them,
-  // they are part of the subject.
-  const [news, setNews] = useState<News | null>(null);
-  const subject = news?.subject ?? props.subject;
+  // Findings that arrived after the dialog opened. Once shown, they become part of the subject.
+  const [unseen, setUnseen] = useState<UnseenFindings | null>(null);
+  const subject = unseen?.subject ?? props.subject;
 
-  const [resolution, choose] = useState<Resolution | null>(null);
-  const resolutions = RESOLUTIONS.filter(([value]) => value !== "silence" || may("silence"));
+  const [resolution, setResolution] = useState<Resolution | null>(null);
+  const resolutions = RESOLUTIONS.filter(([value]) => value !== "silence" || can("silence"));
   const hasSilence = resolution === "silence";
-  const [silence, setSilence] = useState<OfferedSilence | null>(null);
+  const [silence, setSilence] = useState<SilenceDraft | null>(null);
 
-  // What the user has chosen was meant for fewer findings, so the user must choose again.
-  const showNews = (arrived: News) => {
-    setNews(arrived);
-    choose(null);
+  // The user's choice didn't account for the new findings, so clear it.
+  const showUnseen = (findings: UnseenFindings) => {
+    setUnseen(findings);
+    setResolution(null);
   };
 
-  // The decision comes first: if it is rejected, nothing is silenced. After a later
-  // failure the user can submit again, because repeating the decision changes nothing.
+  // Resolve first, so that nothing is silenced if the decision is rejected. Resolving is
+  // idempotent, so the user can safely resubmit if creating the silence fails.
   const send = async (data: FormData) => {
     const note = String(data.get("note"));
     const verdict = hasSilence ? "benign" : resolution;
     const classification = data.has("false_positive") ? "false_positive" : verdict;
-    if (!classification || !(await resolve(subject, { classification, note }, showNews)))
+    if (!classification || !(await resolve(subject, { classification, note }, showUnseen)))
       return false;
 
-    const what = "create the silence for the resolved incident";
-    return !hasSilence || change(what, "POST", "/v2/silences", { ...silence, comment: note });
+    const action = "create the silence for the resolved incident";
+    return !hasSilence || change(action, "POST", "/v2/silences", { ...silence, comment: note });
   };
 
-  const unlisted = (subject.group?.total ?? 0) - subject.incidents.length;
+  const omittedCount = (subject.group?.total ?? 0) - subject.incidents.length;
 
   return (
     <DecisionDialog
-      title={`Resolve ${visible(subject.name)}`}
+      title={`Resolve ${sanitize(subject.name)}`}
       submitLabel={hasSilence ? "Resolve and silence" : "Resolve"}
-      isWaiting={hasSilence && silence === null}
+      isDisabled={hasSilence && silence === null}
       send={send}
       onClose={props.onClose}
     >
-      {news && <NewsNotice news={news} />}
+      {unseen && <UnseenFindingsNotice unseen={unseen} />}
       <StillRunning subject={subject} />
       <p class="field quiet">
-        A decision ends with its incident: the next unsilenced alert begins a new one.
-        {unlisted > 0 &&
-          ` This decision covers ${count(subject.incidents.length)} incidents of the group, and the other ${count(unlisted)} stay in the queue.`}
+        Resolving doesn't suppress future alerts. The next unsilenced alert opens a new incident.
+        {omittedCount > 0 &&
+          ` This resolves ${count(subject.incidents.length)} incidents in the group. The other ${count(omittedCount)} will remain in the queue.`}
       </p>
       <fieldset class="field resolutions">
         <legend class="vh">Resolution</legend>
@@ -77,7 +83,7 @@ export function ResolveDialog(props: { subject: Subject; onClose: () => void }) 
               name="resolution"
               required
               checked={resolution === value}
-              onChange={() => choose(value)}
+              onChange={() => setResolution(value)}
             />{" "}
             <b>{name}</b> <span class="dim">{description}</span>
           </label>
@@ -98,26 +104,30 @@ export function ResolveDialog(props: { subject: Subject; onClose: () => void }) 
 }
 
 /**
- * Resolves the incidents, and returns whether that has succeeded. If the cluster rejects the
- * decision because of findings that the user has not seen, `showNews` gets these findings.
+ * Resolves the incidents and returns true on success. If the cluster rejects the decision because
+ * of unseen findings, passes them to `showUnseen`.
  */
 async function resolve(
   subject: Subject,
   verdict: { classification: Classification; note: string },
-  showNews: (news: News) => void,
+  showUnseen: (unseen: UnseenFindings) => void,
 ): Promise<boolean> {
   changeError.value = "";
   try {
-    await request("POST", DECISIONS_PATH, requestFor(subject, { action: "resolve", ...verdict }));
+    await request(
+      "POST",
+      DECISIONS_PATH,
+      decisionRequest(subject, { action: "resolve", ...verdict }),
+    );
     return true;
   } catch (error) {
-    const hasNews = error instanceof RequestError && error.code === "unseen_findings";
-    const news = hasNews && (await loadNews(subject).catch(() => null));
-    if (news) showNews(news);
-    else changeError.value = `Failed to resolve: ${reasonOf(error)}`;
+    const hasUnseen = error instanceof RequestError && error.code === "unseen_findings";
+    const unseen = hasUnseen && (await loadUnseenFindings(subject).catch(() => null));
+    if (unseen) showUnseen(unseen);
+    else changeError.value = `Failed to resolve: ${errorMessage(error)}`;
     return false;
   } finally {
-    // The page behind the dialog loads the result, or the new findings.
+    // Refresh the page behind the dialog to show the result or the new findings.
     revision.value++;
   }
 }

@@ -1,21 +1,21 @@
-/** The "This is expected" form: one silence, scoped by the incidents' origin. */
+/** The "This is expected" form, which proposes a silence scoped to the incidents' origin. */
 import { useLayoutEffect, useState } from "preact/hooks";
-import { query, reasonOf, request, sentence } from "../../api/client";
+import { errorMessage, query, request, toSentence } from "../../api/client";
 import { useData } from "../../api/data";
 import { NO_END } from "../../api/silences";
 import type { Preview, SilenceProposal } from "../../api/types";
-import { count, plural, visible } from "../../format";
+import { count, plural, sanitize } from "../../format";
 import { href, incidentUrl } from "../../url";
 import type { Subject } from "./subject";
 
 const DAY_MS = 86_400_000;
 const DURATIONS_DAYS = [1, 7, 30, 90];
 const PREVIEW_DAYS = 7;
-/** A proposal searches the history, so it waits until the user stops typing. */
-const TYPING_PAUSE_MS = 250;
+/** Each proposal searches the history, so requests are debounced. */
+const DEBOUNCE_MS = 250;
 
-/** A silence as the API takes it, without its comment. */
-export interface OfferedSilence {
+/** The request body for a silence, without the comment. */
+export interface SilenceDraft {
   matchers: string[];
   endsAt: string;
 }
@@ -27,40 +27,40 @@ interface Options {
   addresses?: string[] | undefined;
 }
 
-/** Asks the cluster for a silence that covers the incidents. This creates nothing. */
+/** Requests a proposed silence that covers the incidents, without creating it. */
 export function proposeSilence(subject: Subject, options: Options = {}, abort?: AbortSignal) {
   const body = { incidents: subject.incidents.map(({ id }) => id), ...options };
   return request<SilenceProposal>("POST", "/v1/incidents/silence-proposal", body, abort);
 }
 
-/** Loads the proposal. The previous one stays available while the next one loads or fails. */
+/** Loads the proposal, keeping the previous one while a request is in flight or after it fails. */
 function useProposal(subject: Subject, options: Options) {
-  const [loaded, setLoaded] = useState<{ options: Options; proposal: SilenceProposal }>();
+  const [latest, setLatest] = useState<{ options: Options; proposal: SilenceProposal }>();
   const [error, setError] = useState("");
 
   useLayoutEffect(() => {
     const controller = new AbortController();
     const load = () =>
       proposeSilence(subject, options, controller.signal).then(
-        (proposal) => setLoaded({ options, proposal }),
-        (failure) => controller.signal.aborted || setError(reasonOf(failure)),
+        (proposal) => setLatest({ options, proposal }),
+        (failure) => controller.signal.aborted || setError(errorMessage(failure)),
       );
 
     setError("");
-    const timer = setTimeout(load, loaded ? TYPING_PAUSE_MS : 0);
+    const timer = setTimeout(load, latest ? DEBOUNCE_MS : 0);
     return () => {
       clearTimeout(timer);
       controller.abort();
     };
   }, [subject, options]);
 
-  return { proposal: loaded?.proposal, isCurrent: loaded?.options === options, error };
+  return { proposal: latest?.proposal, isCurrent: latest?.options === options, error };
 }
 
 interface Props {
   subject: Subject;
-  /** Receives the silence on the screen, or `null` while it doesn't reflect the form. */
-  onChange: (silence: OfferedSilence | null) => void;
+  /** Called with the displayed silence, or `null` while it's out of sync with the form. */
+  onChange: (silence: SilenceDraft | null) => void;
 }
 
 /** Lets the user adjust and preview the silence. The surrounding dialog creates it. */
@@ -70,8 +70,8 @@ export function SilenceOffer({ subject, onChange }: Props) {
   const { proposal, isCurrent, error } = useProposal(subject, options);
 
   // Zero days means "until removed".
-  const [chosenDays, chooseDays] = useState<number>();
-  const days = chosenDays ?? proposal?.days ?? 0;
+  const [selectedDays, setSelectedDays] = useState<number>();
+  const days = selectedDays ?? proposal?.days ?? 0;
 
   useLayoutEffect(() => {
     const endsAt = days > 0 ? new Date(Date.now() + days * DAY_MS).toISOString() : NO_END;
@@ -90,24 +90,24 @@ export function SilenceOffer({ subject, onChange }: Props) {
               onChange={(event) => update({ administration: event.currentTarget.value === "true" })}
             >
               <option value="true">Routine administration</option>
-              <option value="false">Only the rules that alerted</option>
+              <option value="false">Only the rules that fired</option>
             </select>
           </label>
         )}
         {proposal?.address && (
-          <PatternChoice
+          <PatternSelect
             label="Addresses"
-            seen={`Only ${visible(proposal.address)}`}
+            defaultLabel={`Only ${sanitize(proposal.address)}`}
             example="192.0.2.10, 198.51.100.*"
             onChange={(addresses) => update({ addresses })}
           />
         )}
-        {/* If the first proposal fails because of too many hosts, a pattern fixes it. */}
+        {/* Shown even without a proposal, so that a pattern can fix a "too many hosts" error. */}
         {(!proposal || proposal.hosts) && (
-          <PatternChoice
+          <PatternSelect
             label="Hosts"
-            seen={proposal?.hosts?.length === 1 ? "Only this host" : "Only these hosts"}
-            all="All hosts"
+            defaultLabel={proposal?.hosts?.length === 1 ? "Only this host" : "Only these hosts"}
+            allLabel="All hosts"
             example="db-1, web-*"
             onChange={(hosts) => update({ hosts })}
           />
@@ -117,7 +117,7 @@ export function SilenceOffer({ subject, onChange }: Props) {
             <span class="quiet">Duration</span>
             <select
               value={days}
-              onChange={(event) => chooseDays(Number(event.currentTarget.value))}
+              onChange={(event) => setSelectedDays(Number(event.currentTarget.value))}
             >
               {DURATIONS_DAYS.map((duration) => (
                 <option key={duration} value={duration}>
@@ -130,7 +130,7 @@ export function SilenceOffer({ subject, onChange }: Props) {
         )}
       </div>
       <div role="status">
-        {error && <p class="bad">{visible(error)}</p>}
+        {error && <p class="bad">{sanitize(error)}</p>}
         {!error && !proposal && <p class="dim">Loading…</p>}
         {!error && proposal && <Summary proposal={proposal} />}
       </div>
@@ -144,21 +144,21 @@ export function SilenceOffer({ subject, onChange }: Props) {
   );
 }
 
-interface PatternChoiceProps {
+interface PatternSelectProps {
   label: string;
-  /** The label of the default option, which keeps the incidents' own values. */
-  seen: string;
-  /** The label of the option that matches everything, if there is one. */
-  all?: string;
+  /** The label for the default option, which uses the values from the incidents. */
+  defaultLabel: string;
+  /** The label for the wildcard option, if any. */
+  allLabel?: string;
   example: string;
   onChange: (patterns: string[] | undefined) => void;
 }
 
-function PatternChoice({ label, seen, all, example, onChange }: PatternChoiceProps) {
+function PatternSelect({ label, defaultLabel, allLabel, example, onChange }: PatternSelectProps) {
   const [isCustom, setCustom] = useState(false);
   const choose = (choice: string) => {
     setCustom(choice === "custom");
-    if (choice === "seen") onChange(undefined);
+    if (choice === "default") onChange(undefined);
     else onChange(choice === "all" ? ["*"] : []);
   };
 
@@ -167,8 +167,8 @@ function PatternChoice({ label, seen, all, example, onChange }: PatternChoicePro
       <label>
         <span class="quiet">{label}</span>
         <select onChange={(event) => choose(event.currentTarget.value)}>
-          <option value="seen">{seen}</option>
-          {all && <option value="all">{all}</option>}
+          <option value="default">{defaultLabel}</option>
+          {allLabel && <option value="all">{allLabel}</option>}
           <option value="custom">Custom…</option>
         </select>
       </label>
@@ -189,54 +189,54 @@ function Summary({ proposal }: { proposal: SilenceProposal }) {
   return (
     <>
       <p>
-        <b>{visible(proposal.description)}</b>
+        <b>{sanitize(proposal.description)}</b>
       </p>
       {proposal.warnings.map((warning) => (
         <p key={warning} class="warn">
-          {visible(sentence(warning))}
+          {sanitize(toSentence(warning))}
         </p>
       ))}
       {proposal.rules.length > 1 && (
         <ul class="silenced-rules quiet" aria-label="Silenced rules">
           {proposal.rules.map((rule) => (
-            <li key={rule}>{visible(rule)}</li>
+            <li key={rule}>{sanitize(rule)}</li>
           ))}
         </ul>
       )}
       <details>
         <summary class="quiet">Matchers</summary>
         {proposal.matchers.map((matcher) => (
-          <code key={matcher}>{visible(matcher)}</code>
+          <code key={matcher}>{sanitize(matcher)}</code>
         ))}
       </details>
     </>
   );
 }
 
-/** Previews what the silence would have hidden, especially outside of the resolved incidents. */
+/** Previews the alerts that the silence would have hidden, and flags other affected incidents. */
 function HiddenAlerts({ matchers, subject }: { matchers: string[]; subject: Subject }) {
   const search = { match: matchers, since: `${PREVIEW_DAYS}d` };
   const { value: preview, error } = useData<Preview>(query("/v1/silences/preview", search));
-  if (error) return <p class="bad">Failed to load the preview: {reasonOf(error)}</p>;
+  if (error) return <p class="bad">Failed to load the preview: {errorMessage(error)}</p>;
   if (!preview) return <p class="dim">Searching the history…</p>;
 
-  const resolved = new Set(subject.incidents.map(({ id }) => id));
-  const others = preview.top_incidents.filter(({ id }) => !resolved.has(id));
-  const places = preview.top_resources.map(({ resource }) => resource).join(", ");
-  const unlisted = preview.resources - preview.top_resources.length;
+  const subjectIds = new Set(subject.incidents.map(({ id }) => id));
+  const others = preview.top_incidents.filter(({ id }) => !subjectIds.has(id));
+  const resources = preview.top_resources.map(({ resource }) => resource).join(", ");
+  const omittedCount = preview.resources - preview.top_resources.length;
 
   return (
     <section class="hidden-alerts">
       <p>
         In the last {PREVIEW_DAYS} days, this would have hidden {!preview.complete && "at least "}
         {plural(preview.alerts, "alert")}
-        {places && ` on ${visible(places)}`}
-        {unlisted > 0 && ` and ${count(unlisted)} more`}.
+        {resources && ` on ${sanitize(resources)}`}
+        {omittedCount > 0 && ` and ${count(omittedCount)} more`}.
       </p>
       <ul class="quiet">
         {preview.top_rules.map(({ rule, alerts }) => (
           <li key={rule}>
-            {count(alerts)} × {visible(rule)}
+            {count(alerts)} × {sanitize(rule)}
           </li>
         ))}
       </ul>
@@ -244,7 +244,7 @@ function HiddenAlerts({ matchers, subject }: { matchers: string[]; subject: Subj
         <p key={id} class="warn">
           Also matches another open incident:{" "}
           <a href={href(incidentUrl(id))} target="_blank" rel="noreferrer">
-            {visible(name)}
+            {sanitize(name)}
           </a>
         </p>
       ))}
@@ -265,8 +265,8 @@ function RuleFile({ text, isCurrent }: { text: SilenceProposal["rule_file"]; isC
 
   return (
     <p class="quiet">
-      Silenced alerts notify nobody, but stay in the history. Only rule files affect the agents'
-      local outputs and response policies.{" "}
+      Silenced alerts are kept in the history but don't send notifications. Only rule files affect
+      the agents' local outputs and response policies.{" "}
       {text ? (
         <button type="button" class="link" disabled={!isCurrent} onClick={copy}>
           Copy as rule file

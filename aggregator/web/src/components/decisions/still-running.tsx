@@ -1,45 +1,47 @@
-/** The warning before incidents are resolved although a process that has alerted still runs. */
+/** Warns before resolving an incident if a process that triggered an alert is still running. */
 import { useEffect, useState } from "preact/hooks";
 import { get } from "../../api/client";
 import type { RunningProcesses } from "../../api/types";
-import { count, visible } from "../../format";
+import { count, sanitize } from "../../format";
 import { Notice } from "../states";
 import type { Subject } from "./subject";
 
-/** The agents of this many incidents are asked. A large group has the same activity everywhere. */
-const CHECKED_MAX = 10;
+/** Only this many incidents are checked, since all incidents in a group have the same activity. */
+const INCIDENTS_MAX = 10;
 
-/** This many processes are named. */
-const NAMED_MAX = 3;
+/** The maximum number of processes to list. */
+const SHOWN_MAX = 3;
 
 export function StillRunning({ subject }: { subject: Subject }) {
-  // `null` stands for a check that has failed.
+  // A `null` element is a failed check.
   const [checks, setChecks] = useState<(RunningProcesses | null)[] | null>(null);
-  const ids = subject.incidents.slice(0, CHECKED_MAX).map(({ id }) => id);
+  const ids = subject.incidents.slice(0, INCIDENTS_MAX).map(({ id }) => id);
 
   useEffect(() => {
     const abort = new AbortController();
-    const asked = ids.map((id) =>
+    const requests = ids.map((id) =>
       get<RunningProcesses>(`/v1/incidents/${id}/processes`, abort.signal).catch(() => null),
     );
-    Promise.all(asked).then((results) => abort.signal.aborted || setChecks(results));
+    Promise.all(requests).then((results) => abort.signal.aborted || setChecks(results));
     return () => abort.abort();
   }, [ids.join()]);
 
-  if (checks === null) return <p class="field dim">Checking whether its processes still run…</p>;
+  if (checks === null) return <p class="field dim">Checking for running processes…</p>;
 
-  const running = checks.flatMap((check) => check?.processes.filter((it) => it.alerted) ?? []);
+  const running = checks.flatMap(
+    (check) => check?.processes.filter((process) => process.alerted) ?? [],
+  );
   if (running.length > 0)
     return (
       <Notice>
         <div>
-          <b>A process that has alerted is still running.</b>
-          {running.slice(0, NAMED_MAX).map(({ hostname, pid, command }) => (
+          <b>A process that triggered an alert is still running.</b>
+          {running.slice(0, SHOWN_MAX).map(({ hostname, pid, command }) => (
             <p key={`${hostname} ${pid}`}>
-              <code>{visible(command)}</code>, PID {pid} on {visible(hostname)}
+              <code>{sanitize(command)}</code>, PID {pid} on {sanitize(hostname)}
             </p>
           ))}
-          {running.length > NAMED_MAX && <p>and {count(running.length - NAMED_MAX)} more</p>}
+          {running.length > SHOWN_MAX && <p>and {count(running.length - SHOWN_MAX)} more</p>}
         </div>
       </Notice>
     );
@@ -50,8 +52,8 @@ export function StillRunning({ subject }: { subject: Subject }) {
   return (
     <p class="field dim">
       {isUnknown
-        ? "It is not known for all hosts whether a process that has alerted still runs."
-        : "No process that has alerted is still running."}
+        ? "Couldn't confirm on every host that the alerting processes have exited."
+        : "No alerting processes are still running."}
     </p>
   );
 }

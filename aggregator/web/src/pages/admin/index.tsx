@@ -1,12 +1,12 @@
-/** The page on which admins manage users, and every user manages their password and tokens. */
+/** The Admin page: user management for admins, and password and token settings for everyone. */
 import { useState } from "preact/hooks";
 import { change } from "../../api/client";
 import { useData } from "../../api/data";
 import { session } from "../../api/session";
 import type { PasswordLink, Token, TokenAdded, Tokens, User, Users } from "../../api/types";
 import { Secret } from "../../components/secret";
-import { Loaded } from "../../components/states";
-import { age, day, visible } from "../../format";
+import { Loader } from "../../components/states";
+import { age, day, sanitize } from "../../format";
 import { href } from "../../url";
 import "./admin.css";
 
@@ -20,30 +20,27 @@ export function AdminPage() {
       </div>
       {session.value?.role === "admin" && <UserList />}
       <TokenList />
-      {session.value?.kind === "user" && <Password />}
+      {session.value?.kind === "user" && <PasswordForm />}
     </main>
   );
 }
 
 const userPath = (name: string) => `/v1/users/${encodeURIComponent(name)}`;
 
-/** Sends the fields of a submitted form as JSON, and clears the form if the change succeeded. */
-async function postForm<T>(what: string, path: string, form: HTMLFormElement): Promise<T | null> {
-  const result = await change<T>(what, "POST", path, Object.fromEntries(new FormData(form)));
+/** Posts a form as JSON and resets it on success. Returns `null` on failure. */
+async function postForm<T>(action: string, path: string, form: HTMLFormElement): Promise<T | null> {
+  const result = await change<T>(action, "POST", path, Object.fromEntries(new FormData(form)));
   if (result) form.reset();
   return result;
 }
 
 interface UserProps {
   user: User;
-  /** Shows the one-time link with which the user sets a new password. */
+  /** Displays the one-time link for setting a new password. */
   showLink: (result: PasswordLink | null) => void;
 }
 
-/**
- * The buttons in the row of a user. `change` sends a request, and its first argument completes the
- * error text "Failed to ...". A user from single sign-on (`oidc`) has no password to reset.
- */
+/** The actions for a user. Single sign-on users don't have a password to reset. */
 function UserActions({ user, showLink }: UserProps) {
   const resetPassword = async () => {
     const path = `${userPath(user.name)}/reset-password`;
@@ -56,7 +53,7 @@ function UserActions({ user, showLink }: UserProps) {
         type="button"
         class="link"
         onClick={() =>
-          change("change the user", "PATCH", userPath(user.name), { disabled: !user.disabled })
+          change("update the user", "PATCH", userPath(user.name), { disabled: !user.disabled })
         }
       >
         {user.disabled ? "Enable" : "Disable"}
@@ -70,7 +67,7 @@ function UserActions({ user, showLink }: UserProps) {
         type="button"
         class="link"
         onClick={() =>
-          confirm(`Remove user ${user.name} with all tokens?`) &&
+          confirm(`Remove user ${user.name} and all of their tokens?`) &&
           change("remove the user", "DELETE", userPath(user.name))
         }
       >
@@ -80,10 +77,6 @@ function UserActions({ user, showLink }: UserProps) {
   );
 }
 
-/**
- * One user in the table. The scope is a condition that limits which alerts the user sees, and
- * `login` is how the user logs in. `visible` exposes deceptive characters in a text.
- */
 function UserRow({ user, showLink }: UserProps) {
   const changeRole = (role: string) =>
     change("change the role", "PATCH", userPath(user.name), { role });
@@ -91,11 +84,11 @@ function UserRow({ user, showLink }: UserProps) {
   return (
     <tr class={user.disabled ? "disabled" : ""}>
       <td>
-        <b>{visible(user.name)}</b> {user.disabled && <span class="warn">disabled</span>}
+        <b>{sanitize(user.name)}</b> {user.disabled && <span class="warn">disabled</span>}
       </td>
       <td>
         <select
-          aria-label={`Role of ${user.name}`}
+          aria-label={`Role for ${user.name}`}
           value={user.role}
           onChange={(event) => changeRole(event.currentTarget.value)}
         >
@@ -104,12 +97,12 @@ function UserRow({ user, showLink }: UserProps) {
           ))}
         </select>
       </td>
-      <td class="mono only-wide">{visible(user.scope) || "all alerts"}</td>
+      <td class="mono only-wide">{sanitize(user.scope) || "all alerts"}</td>
       <td
         class="quiet only-wide"
-        title={user.oidc ? visible(`${user.oidc.subject} at ${user.oidc.issuer}`) : undefined}
+        title={user.oidc ? sanitize(`${user.oidc.subject} at ${user.oidc.issuer}`) : undefined}
       >
-        {user.login} {user.oidc && `as ${visible(user.oidc.name)}`}
+        {user.login} {user.oidc && `as ${sanitize(user.oidc.name)}`}
       </td>
       <td class="quiet only-wide">
         {user.last_used_at ? `${age(user.last_used_at)} ago` : "never"}
@@ -121,20 +114,19 @@ function UserRow({ user, showLink }: UserProps) {
   );
 }
 
-/** The table of users, and the form that adds one. */
+/** The user table and the form for adding a user. */
 function UserList() {
   const users = useData<Users>("/v1/users");
   const [link, setLink] = useState("");
 
-  // A new user, or one whose password was reset, gets a one-time link. The server returns only its
-  // path, which becomes a full URL here.
+  // Adding a user or resetting a password returns a one-time link as a path. Make it absolute.
   const showLink = (result: PasswordLink | null) =>
     setLink(result?.link ? `${location.origin}${href(`/${result.link.replace(/^\//, "")}`)}` : "");
 
   return (
     <section>
       <h2>Users</h2>
-      <Loaded data={users}>
+      <Loader data={users}>
         {({ users: list }) => (
           <table>
             <thead>
@@ -156,7 +148,7 @@ function UserList() {
             </tbody>
           </table>
         )}
-      </Loaded>
+      </Loader>
       <form
         class="inline-form"
         onSubmit={async (event) => {
@@ -164,17 +156,17 @@ function UserList() {
           showLink(await postForm<PasswordLink>("add the user", "/v1/users", event.currentTarget));
         }}
       >
-        <input name="name" aria-label="Name of the new user" placeholder="Name" required />
+        <input name="name" aria-label="New username" placeholder="Name" required />
         <RoleSelect />
         <input name="scope" aria-label="Scope" placeholder="Scope, such as k8s.ns.name = shop" />
         <button type="submit">Add user</button>
       </form>
-      <Secret name="The user sets a password with this one-time link:" text={link} />
+      <Secret name="Send the user this one-time link to set a password:" text={link} />
     </section>
   );
 }
 
-/** Offers the roles that are not higher than the role of the logged-in user. */
+/** Lists the roles up to and including the current user's. */
 function RoleSelect() {
   return (
     <select name="role" aria-label="Role">
@@ -185,18 +177,14 @@ function RoleSelect() {
   );
 }
 
-/**
- * One API token in the table. `visible` exposes deceptive characters in a text. `change` sends a
- * request, and its first argument completes the error text "Failed to ...".
- */
 function TokenRow({ token }: { token: Token }) {
   return (
     <tr>
       <td>
-        {visible(token.user)}/<b>{visible(token.name)}</b>
+        {sanitize(token.user)}/<b>{sanitize(token.name)}</b>
       </td>
       <td class="role">{token.role}</td>
-      <td class="mono only-wide">{visible(token.scope) || "all alerts"}</td>
+      <td class="mono only-wide">{sanitize(token.scope) || "all alerts"}</td>
       <td class="quiet only-wide">expires {day(token.expires_at)}</td>
       <td class="quiet only-wide">
         {token.last_used_at ? `used ${age(token.last_used_at)} ago` : "never used"}
@@ -206,7 +194,7 @@ function TokenRow({ token }: { token: Token }) {
           type="button"
           class="link"
           onClick={() =>
-            confirm(`Revoke token ${token.name} of ${token.user}?`) &&
+            confirm(`Revoke token ${token.name} for ${token.user}?`) &&
             change(
               "revoke the token",
               "DELETE",
@@ -221,18 +209,15 @@ function TokenRow({ token }: { token: Token }) {
   );
 }
 
-/**
- * The table of API tokens. The form that creates one is shown only to a logged-in user, not to a
- * session from a certificate or token. `added` is the secret of the token just created.
- */
+/** The API token table. Certificate and token sessions don't get the form for creating tokens. */
 function TokenList() {
   const tokens = useData<Tokens>("/v1/tokens");
-  const [added, setAdded] = useState("");
+  const [newToken, setNewToken] = useState("");
 
   return (
     <section>
       <h2>API tokens</h2>
-      <Loaded data={tokens}>
+      <Loader data={tokens}>
         {({ tokens: list }) =>
           list.length === 0 ? (
             <p class="quiet">No tokens.</p>
@@ -246,7 +231,7 @@ function TokenList() {
             </table>
           )
         }
-      </Loaded>
+      </Loader>
       {session.value?.kind === "user" && (
         <form
           class="inline-form"
@@ -257,21 +242,20 @@ function TokenList() {
               "/v1/tokens",
               event.currentTarget,
             );
-            setAdded(result?.token ?? "");
+            setNewToken(result?.token ?? "");
           }}
         >
-          <input name="name" aria-label="Name of the new token" placeholder="Name" required />
+          <input name="name" aria-label="New token name" placeholder="Name" required />
           <RoleSelect />
           <button type="submit">Create token</button>
         </form>
       )}
-      <Secret name="The token is shown only once:" text={added} />
+      <Secret name="Copy this token now. It won't be shown again:" text={newToken} />
     </section>
   );
 }
 
-/** The form with which users change their own password. `postForm` returns `null` on failure. */
-function Password() {
+function PasswordForm() {
   const [isChanged, setChanged] = useState(false);
 
   return (
@@ -308,7 +292,7 @@ function Password() {
         />
         <button type="submit">Change password</button>
       </form>
-      {isChanged && <p role="status">Password changed. All other sessions ended.</p>}
+      {isChanged && <p role="status">Password changed. All other sessions were logged out.</p>}
     </section>
   );
 }

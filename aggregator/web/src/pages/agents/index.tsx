@@ -1,27 +1,34 @@
-/** The page of agents: a small mark for each agent, then a table with the most urgent ones first. */
+/** The Agents page: a grid of status icons, followed by a table sorted by urgency. */
 import { useState } from "preact/hooks";
 import { change, query } from "../../api/client";
 import { useData } from "../../api/data";
-import { may } from "../../api/session";
+import { can } from "../../api/session";
 import type { Agent, Agents, Histogram } from "../../api/types";
-import { Loaded, Message } from "../../components/states";
-import { Strip } from "../../components/strip";
-import { totalsOf } from "../../components/timeline";
+import { Sparkline } from "../../components/sparkline";
+import { Loader, Message } from "../../components/states";
+import { stepTotals } from "../../components/timeline";
 import { equals } from "../../condition";
-import { age, count, plural, visible } from "../../format";
+import { age, count, plural, sanitize } from "../../format";
 import { href, link, param, path, replaceParams, setParams } from "../../url";
-import { Mark } from "./mark";
-import { type AgentState, commonVersion, describe, eventRate, STATES, stateOf } from "./state";
+import {
+  type AgentState,
+  agentState,
+  describe,
+  eventRate,
+  mostCommonVersion,
+  STATES,
+} from "./state";
+import { StateIcon } from "./state-icon";
 import "./agents.css";
 
 const REFRESH_MS = 15_000;
-/** The most agents that the table shows. */
+/** The maximum number of agents in the table. */
 const ROWS_MAX = 500;
-/** The agents in each of these states share one summary row, unless the user searches for them. */
-const SUMMARISED: AgentState[] = ["outdated", "healthy"];
-/** With at most this many agents, every agent has its own row. */
-const SMALL_FLEET = 20;
-/** Each trend needs a search of the history, so later rows get a trend only when expanded. */
+/** Each of these states is collapsed into a summary row, unless the user is searching. */
+const COLLAPSED_STATES: AgentState[] = ["outdated", "healthy"];
+/** Fleets up to this size are never collapsed. */
+const SMALL_FLEET_MAX = 20;
+/** Each trend requires a history search, so rows past this limit load it only when expanded. */
 const TRENDS_MAX = 20;
 
 interface Row {
@@ -33,9 +40,9 @@ export function AgentsPage() {
   const agents = useData<Agents>("/v1/agents", REFRESH_MS);
   return (
     <main class="page agents">
-      <Loaded data={agents} rows={12}>
+      <Loader data={agents} rows={12}>
         {(value) => (value.agents.length === 0 ? <NoAgents /> : <Fleet agents={value.agents} />)}
-      </Loaded>
+      </Loader>
     </main>
   );
 }
@@ -53,13 +60,13 @@ function NoAgents() {
 }
 
 /**
- * Shows all agents: totals, one mark for each agent, and a table that is sorted by state. The URL
- * has the search text (`q`), the `state` to filter by, and in its path the selected agent.
+ * Shows fleet totals, the icon grid and the table. The search text (`q`), the `state` filter and
+ * the selected agent all come from the URL.
  */
 function Fleet({ agents }: { agents: Agent[] }) {
-  // An agent that does not have the most frequent version counts as outdated.
-  const version = commonVersion(agents);
-  const rows = agents.map((agent): Row => ({ agent, state: stateOf(agent, version) }));
+  // Agents that aren't on the most common version count as outdated.
+  const version = mostCommonVersion(agents);
+  const rows = agents.map((agent): Row => ({ agent, state: agentState(agent, version) }));
   const byName = rows.toSorted((left, right) =>
     left.agent.name.localeCompare(right.agent.name, "en", { numeric: true }),
   );
@@ -71,20 +78,19 @@ function Fleet({ agents }: { agents: Agent[] }) {
   const dropped = agents.reduce((sum, agent) => sum + agent.dropped, 0);
 
   const search = param("q");
-  const wanted = param("state");
+  const stateFilter = param("state");
   const selectedName = path.value.slice("/agents/".length);
-  // In a large fleet, some states get one summary row instead of a row for each agent.
-  const summarisedStates = agents.length > SMALL_FLEET ? SUMMARISED : [];
+  const collapsedStates = agents.length > SMALL_FLEET_MAX ? COLLAPSED_STATES : [];
 
-  // `STATES` lists the states in the order of the table. An agent in a summarised state gets its
-  // own row only if the user filters, searches or has selected it.
+  // An agent in a collapsed state gets its own row only if it's selected or matches the state
+  // filter or search.
   const order = STATES.map(([state]) => state);
   const isListed = ({ agent, state }: Row) => {
     if (!agent.name.includes(search)) return false;
-    if (wanted) return state === wanted;
-    return !summarisedStates.includes(state) || search !== "" || agent.name === selectedName;
+    if (stateFilter) return state === stateFilter;
+    return !collapsedStates.includes(state) || search !== "" || agent.name === selectedName;
   };
-  const shown = rows
+  const visibleRows = rows
     .filter(isListed)
     .sort((left, right) => order.indexOf(left.state) - order.indexOf(right.state));
 
@@ -119,11 +125,11 @@ function Fleet({ agents }: { agents: Agent[] }) {
             title={`${agent.name}: ${state}`}
             aria-label={`${agent.name}: ${state}`}
           >
-            <Mark state={state} />
+            <StateIcon state={state} />
           </a>
         ))}
       </div>
-      <StateFilter rows={rows} wanted={wanted} />
+      <StateFilter rows={rows} stateFilter={stateFilter} />
       <table>
         <thead>
           <tr>
@@ -136,11 +142,11 @@ function Fleet({ agents }: { agents: Agent[] }) {
             <th class="rules only-wide">Rules</th>
             <th class="num events only-wide">Events</th>
             <th class="num dropped">Dropped</th>
-            <th class="trend only-wide">Alerts, 24 h</th>
+            <th class="trend only-wide">Alerts (24h)</th>
           </tr>
         </thead>
         <tbody>
-          {shown.slice(0, ROWS_MAX).map((row, index) => (
+          {visibleRows.slice(0, ROWS_MAX).map((row, index) => (
             <AgentRow
               key={row.agent.name}
               row={row}
@@ -150,38 +156,40 @@ function Fleet({ agents }: { agents: Agent[] }) {
             />
           ))}
           {!search &&
-            !wanted &&
-            summarisedStates.map((state) => (
-              <Summary key={state} state={state} rows={rows.filter((row) => row.state === state)} />
+            !stateFilter &&
+            collapsedStates.map((state) => (
+              <SummaryRow
+                key={state}
+                state={state}
+                rows={rows.filter((row) => row.state === state)}
+              />
             ))}
         </tbody>
       </table>
-      {shown.length > ROWS_MAX && (
-        <p class="quiet">
-          The first {ROWS_MAX} agents are shown. Type a part of a name to find others.
-        </p>
+      {visibleRows.length > ROWS_MAX && (
+        <p class="quiet">Showing the first {ROWS_MAX} agents. Search by name to find others.</p>
       )}
     </>
   );
 }
 
 /** Buttons that filter the table by state. Each shows the number of agents in its state. */
-function StateFilter({ rows, wanted }: { rows: Row[]; wanted: string }) {
+function StateFilter({ rows, stateFilter }: { rows: Row[]; stateFilter: string }) {
   return (
     <p class="states">
       {STATES.map(([state, name]) => {
-        const number = rows.filter((row) => row.state === state).length;
-        if (number === 0) return null;
+        const total = rows.filter((row) => row.state === state).length;
+        if (total === 0) return null;
         return (
           <button
             key={state}
             type="button"
             class="link"
-            aria-pressed={wanted === state}
-            onClick={() => setParams({ state: wanted === state ? null : state })}
+            aria-pressed={stateFilter === state}
+            onClick={() => setParams({ state: stateFilter === state ? null : state })}
           >
-            <Mark state={state} />
-            <b>{count(number)}</b> {name}
+            <StateIcon state={state} />
+            <b>{count(total)}</b> {name}
           </button>
         );
       })}
@@ -189,19 +197,19 @@ function StateFilter({ rows, wanted }: { rows: Row[]; wanted: string }) {
   );
 }
 
-/** One row for all agents of a state. */
-function Summary({ state, rows }: { state: AgentState; rows: Row[] }) {
+/** A summary row for all agents in a state. */
+function SummaryRow({ state, rows }: { state: AgentState; rows: Row[] }) {
   const [first] = rows;
   if (!first) return null;
   const versions = [...new Set(rows.map(({ agent }) => agent.version))].join(", ");
   return (
     <tr>
       <td>
-        <Mark state={state} /> {state}
+        <StateIcon state={state} /> {state}
       </td>
       <td colSpan={9} class="quiet">
         <a href={href(`/agents?state=${state}`)}>
-          {rows.length === 1 ? visible(first.agent.name) : plural(rows.length, "agent")}
+          {rows.length === 1 ? sanitize(first.agent.name) : plural(rows.length, "agent")}
         </a>
         , version {versions}
       </td>
@@ -217,13 +225,12 @@ interface RowProps {
 }
 
 /**
- * One agent in the table, with its details if it is expanded. `version` is the most frequent one
- * among all agents, and `isSelected` means that the URL names this agent. A trend needs a search of
- * the history, so a row without `hasTrend` loads it only when expanded.
+ * An expandable agent row. `version` is the fleet's most common version. Without `hasTrend`, the
+ * trend loads only when the row is expanded.
  */
 function AgentRow({ row: { agent, state }, version, isSelected, hasTrend }: RowProps) {
-  const [isOpen, open] = useState(isSelected);
-  const stateName = STATES.find(([known]) => known === state)?.[1];
+  const [isOpen, setOpen] = useState(isSelected);
+  const stateName = STATES.find(([key]) => key === state)?.[1];
   const isExpanded = isOpen || isSelected;
   const rate = eventRate([agent]);
 
@@ -231,16 +238,16 @@ function AgentRow({ row: { agent, state }, version, isSelected, hasTrend }: RowP
     <>
       <tr class={state} data-open={isExpanded}>
         <td>
-          <Mark state={state} /> <span class="state-name">{stateName}</span>
+          <StateIcon state={state} /> <span class="state-name">{stateName}</span>
         </td>
         <td>
           <button
             type="button"
             class="link"
             aria-expanded={isExpanded}
-            onClick={() => open(!isOpen)}
+            onClick={() => setOpen(!isOpen)}
           >
-            {visible(agent.name)}
+            {sanitize(agent.name)}
           </button>
         </td>
         <td class="quiet only-wide" title={agent.last_heartbeat_at}>
@@ -250,7 +257,7 @@ function AgentRow({ row: { agent, state }, version, isSelected, hasTrend }: RowP
           {describe(agent, state, version)}
         </td>
         <td class="quiet only-wide">{agent.version}</td>
-        <td class="quiet only-wide">{visible(agent.kernel)}</td>
+        <td class="quiet only-wide">{sanitize(agent.kernel)}</td>
         <td class="mono quiet only-wide">
           {agent.rule_bundle ? `v${agent.rule_bundle}` : agent.rules_sha256.slice(0, 6)}
         </td>
@@ -275,19 +282,19 @@ function Trend({ hostname }: { hostname: string }) {
   ).value;
   if (!histogram) return null;
 
-  const hours = totalsOf(histogram);
+  const hours = stepTotals(histogram);
   const alerts = hours.reduce((sum, number) => sum + number, 0);
   const text = `${histogram.complete ? "" : "at least "}${plural(alerts, "alert")}`;
   return (
     <div role="img" aria-label={text} title={text}>
-      <Strip values={hours} />
+      <Sparkline values={hours} />
     </div>
   );
 }
 
 /**
- * The counters and the health of one agent, below its row. `agent.events` counts only the evaluated
- * events, so the captured ones are these plus the dropped ones.
+ * An agent's counters and health. `agent.events` only counts evaluated events, so the captured
+ * total adds the dropped ones.
  */
 function Details({ agent }: { agent: Agent }) {
   return (
@@ -301,7 +308,7 @@ function Details({ agent }: { agent: Agent }) {
         <dd class="sum">{count(agent.dropped)}</dd>
         {Object.entries(agent.dropped_by_class).map(([name, dropped]) => (
           <>
-            <dt>Dropped: {visible(name).replaceAll("_", " ")}</dt>
+            <dt>Dropped: {sanitize(name).replaceAll("_", " ")}</dt>
             <dd>{count(dropped)}</dd>
           </>
         ))}
@@ -317,7 +324,7 @@ function Details({ agent }: { agent: Agent }) {
       <div>
         {agent.components.map(({ name, state, reason, since }) => (
           <p key={name} title={since}>
-            <strong>{visible(name)}</strong> {state} for {age(since)}: {visible(reason)}
+            <strong>{sanitize(name)}</strong> {state} for {age(since)}: {sanitize(reason)}
           </p>
         ))}
         <p>
@@ -325,7 +332,7 @@ function Details({ agent }: { agent: Agent }) {
             Alerts on this node
           </a>
         </p>
-        {agent.state !== "connected" && may("manage_agents") && (
+        {agent.state !== "connected" && can("manage_agents") && (
           <button
             type="button"
             onClick={() =>

@@ -1,6 +1,6 @@
-/** The ten states in which the page shows an agent, the most urgent first. */
+/** Agent display states, most urgent first. */
 import type { Agent } from "../../api/types";
-import { visible } from "../../format";
+import { sanitize } from "../../format";
 
 export const STATES = [
   ["offline", "offline"],
@@ -17,8 +17,8 @@ export const STATES = [
 
 export type AgentState = (typeof STATES)[number][0];
 
-/** Returns the most urgent state that applies. An agent with another `version` is outdated. */
-export function stateOf(agent: Agent, version: string): AgentState {
+/** Returns the most urgent state that applies. An agent that isn't on `version` is outdated. */
+export function agentState(agent: Agent, version: string): AgentState {
   if (agent.state !== "connected") return agent.state;
   if (hasFailed(agent)) return "failed";
   if (agent.components.some(({ state }) => state === "degraded")) return "degraded";
@@ -28,19 +28,20 @@ export function stateOf(agent: Agent, version: string): AgentState {
   return agent.version === version ? "healthy" : "outdated";
 }
 
-/** Returns whether a component has failed. Capture is left out: missing hooks are their own state. */
+/** Checks for failed components, ignoring capture because missing hooks have their own state. */
 function hasFailed(agent: Agent): boolean {
   return agent.components.some(({ name, state }) => state === "failed" && name !== "capture");
 }
 
-/** Returns the most frequent version. */
-export function commonVersion(agents: Agent[]): string {
+export function mostCommonVersion(agents: Agent[]): string {
   const counts = new Map<string, number>();
   for (const { version } of agents) counts.set(version, (counts.get(version) ?? 0) + 1);
   return [...counts].sort(([, left], [, right]) => right - left)[0]?.[0] ?? "";
 }
 
-/** Returns the events per second of the connected agents, or `null` if none has a rate yet. */
+/**
+ * Returns the total events per second across connected agents, or `null` if none has a rate yet.
+ */
 export function eventRate(agents: Agent[]): number | null {
   const rates = agents
     .filter(({ state }) => state === "connected")
@@ -55,15 +56,15 @@ export function describe(agent: Agent, state: AgentState, version: string): stri
     case "rejected":
     case "failed":
     case "degraded":
-      return visible(agent.components.map(({ name, reason }) => `${name}: ${reason}`).join("; "));
+      return sanitize(agent.components.map(({ name, reason }) => `${name}: ${reason}`).join("; "));
     case "dropping":
-      return "The ring buffer was full. Raise capture.ring_buffer_size in agent.yaml.";
+      return "The ring buffer was full. Increase capture.ring_buffer_size in agent.yaml.";
     case "missing-hook":
-      return `Not monitored, because the kernel lacks a hook: ${agent.missing_hooks.join(", ")}`;
+      return `Not monitored due to missing kernel hooks: ${agent.missing_hooks.join(", ")}`;
     case "different":
-      return `Other ${agent.differences.join(" and ")} than most agents`;
+      return `Has different ${agent.differences.join(" and ")} than most agents`;
     case "outdated":
-      return `Most agents have version ${version}`;
+      return `Most agents run version ${version}`;
     case "stopped":
       return "Clean shutdown";
     case "healthy":

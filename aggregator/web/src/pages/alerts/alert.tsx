@@ -1,10 +1,16 @@
-/** Everything that is known about one alert. There are no tabs, because readers overlook them. */
+/** The alert details view. It avoids tabs because users tend to overlook them. */
 import type { ComponentChildren } from "preact";
-import { field, knownField, priorityClass, silenceMatchers, stepsOf } from "../../api/alerts";
+import {
+  correlationSteps,
+  field,
+  firstField,
+  priorityClass,
+  silenceMatchers,
+} from "../../api/alerts";
 import { query } from "../../api/client";
 import { useData } from "../../api/data";
-import { needsNoDecision, statusText } from "../../api/incidents";
-import { may, missingPermission } from "../../api/session";
+import { isBelowTriageThreshold, statusText } from "../../api/incidents";
+import { can, missingPermission } from "../../api/session";
 import type {
   Alert as AlertType,
   Finding,
@@ -19,20 +25,20 @@ import { Fields } from "../../components/fields";
 import { NotificationHistory } from "../../components/notification-history";
 import { ProcessTree } from "../../components/process-tree";
 import { RuleText } from "../../components/rule-text";
-import { Loaded } from "../../components/states";
-import { Strip } from "../../components/strip";
-import { totalsOf } from "../../components/timeline";
-import { clock, day, moment, plural, visible } from "../../format";
+import { Sparkline } from "../../components/sparkline";
+import { Loader } from "../../components/states";
+import { stepTotals } from "../../components/timeline";
+import { clock, day, plural, sanitize, shortTime } from "../../format";
 import { useKeys } from "../../keys";
 import { findingUrl, href, incidentUrl, navigate, newSilenceUrl, setParams } from "../../url";
 import "./alert.css";
 
-/** An alert shows this many of the latest notes of its incident. */
+/** The number of recent incident notes to show with an alert. */
 const NOTES_MAX = 3;
 
 interface Props {
   id: string;
-  /** Position in the list, and buttons that leave the alert. */
+  /** The list position and navigation buttons. */
   navigation?: ComponentChildren;
 }
 
@@ -41,34 +47,30 @@ export function Alert({ id, navigation }: Props) {
   return (
     <article class="alert-details" aria-label="Alert">
       {alert.value === null && <div class="top only-close">{navigation}</div>}
-      <Loaded data={alert}>{(value) => <Details alert={value} navigation={navigation} />}</Loaded>
+      <Loader data={alert}>{(value) => <Details alert={value} navigation={navigation} />}</Loader>
     </article>
   );
 }
 
-/**
- * Everything about one alert and its finding. `navigation` has the buttons that move to other
- * alerts of the list.
- */
 function Details({ alert, navigation }: { alert: AlertType; navigation: ComponentChildren }) {
   const condition = `fingerprint = ${alert.fingerprint}`;
   const findings = useData<Findings>(query("/v1/findings", { condition, since: "30days" }));
   const finding = findings.value?.findings[0] ?? null;
 
-  // Until the incident of this alert is loaded, `useData` still has that of the previous alert.
-  const loaded = useData<IncidentDetails>(
+  // `useData` returns the previous alert's incident until the new one loads.
+  const incidentData = useData<IncidentDetails>(
     alert.incident ? `/v1/incidents/${alert.incident}?activity=false` : null,
   );
-  const report = loaded.value?.incident.id === alert.incident ? loaded.value : null;
-  // The buttons and keys work before the incident is loaded, unless it is no longer kept.
-  const incidentId = loaded.error?.status === 404 ? undefined : alert.incident;
+  const details = incidentData.value?.incident.id === alert.incident ? incidentData.value : null;
+  // Enable the buttons and shortcuts before the incident loads, unless it no longer exists.
+  const incidentId = incidentData.error?.status === 404 ? undefined : alert.incident;
 
-  // A decision covers the whole incident, so it is made only where the whole incident is shown. A
-  // note decides nothing, and needs no revision.
+  // Decisions cover the whole incident, so this single-alert view only offers notes. A note doesn't
+  // change the status, so it doesn't need a revision.
   const addNote = () =>
     incidentId &&
     openDialog("note", {
-      name: report?.incident.name ?? "the incident",
+      name: details?.incident.name ?? "the incident",
       incidents: [{ id: incidentId, revision: 0, last_seen: alert.received_at }],
     });
   const silence = () => navigate(newSilenceUrl(silenceMatchers(alert)));
@@ -76,33 +78,33 @@ function Details({ alert, navigation }: { alert: AlertType; navigation: Componen
     navigator.clipboard.writeText(`${location.origin}${href(`/alerts/${alert.id}`)}`);
   useKeys({
     i: () => incidentId && navigate(incidentUrl(incidentId)),
-    n: () => may("acknowledge") && addNote(),
-    s: () => may("silence") && silence(),
+    n: () => can("acknowledge") && addNote(),
+    s: () => can("silence") && silence(),
     l: copyLink,
     c: () => navigator.clipboard.writeText(JSON.stringify(alert, null, 2)),
   });
 
-  // The time of receipt is shown only if it differs from the alert's time by more than a minute.
-  const place = [alert.hostname, workload(alert)].filter(Boolean).join(", ");
+  const resource = [alert.hostname, workload(alert)].filter(Boolean).join(", ");
+  // Show the received time only if it's more than a minute off from the alert's timestamp.
   const arrivedLate = Math.abs(Date.parse(alert.received_at) - Date.parse(alert.time)) > 60_000;
 
   return (
     <>
       <header class={priorityClass(alert.priority)}>
         <div class="top">
-          <h1>{visible(alert.rule)}</h1>
+          <h1>{sanitize(alert.rule)}</h1>
           {navigation}
         </div>
         <p class="quiet">
-          <span class="priority">{alert.priority}</span> on {visible(place)},{" "}
+          <span class="priority">{alert.priority}</span> on {sanitize(resource)},{" "}
           {day(alert.time) !== day(Date.now()) && `${day(alert.time)}, `}
           <time dateTime={alert.time} title={`${alert.time} (UTC)`}>
             {clock(alert.time)}
           </time>
-          {arrivedLate && ` (received ${moment(alert.received_at)})`}
+          {arrivedLate && ` (received ${shortTime(alert.received_at)})`}
           {finding &&
             finding.alerts > 1 &&
-            `, ${plural(finding.alerts, "alert")} since ${moment(finding.first_seen)}`}
+            `, ${plural(finding.alerts, "alert")} since ${shortTime(finding.first_seen)}`}
         </p>
         <div class="buttons">
           {incidentId && (
@@ -112,7 +114,7 @@ function Details({ alert, navigation }: { alert: AlertType; navigation: Componen
           )}
           <button
             type="button"
-            disabled={!may("silence")}
+            disabled={!can("silence")}
             title={missingPermission("silence")}
             onClick={silence}
           >
@@ -121,7 +123,7 @@ function Details({ alert, navigation }: { alert: AlertType; navigation: Componen
           {incidentId && (
             <button
               type="button"
-              disabled={!may("acknowledge")}
+              disabled={!can("acknowledge")}
               title={missingPermission("acknowledge")}
               onClick={addNote}
             >
@@ -143,16 +145,16 @@ function Details({ alert, navigation }: { alert: AlertType; navigation: Componen
       </header>
       <Command alert={alert} />
       <ResolvedPath alert={alert} />
-      {report && <PartOfIncident report={report} />}
+      {details && <IncidentSummary details={details} />}
       <Description rule={alert.rule} />
       <Steps alert={alert} />
       <Processes alert={alert} />
       <NotificationHistory alert={alert} finding={finding} />
-      <Earlier condition={condition} finding={finding} />
+      <FindingHistory condition={condition} finding={finding} />
       <Fields alert={alert} />
       <section>
         <h2>Output</h2>
-        <p class="mono output">{visible(alert.output)}</p>
+        <p class="mono output">{sanitize(alert.output)}</p>
       </section>
     </>
   );
@@ -165,15 +167,15 @@ function workload(alert: AlertType): string {
   return container && container !== "host" ? `container ${container}` : "";
 }
 
-/** Says who ran which command, and on what file or address. */
+/** Shows the command, who ran it, and the file or address it accessed. */
 function Command({ alert }: { alert: AlertType }) {
-  const command = knownField(alert, "proc.cmdline", "proc.name");
+  const command = firstField(alert, "proc.cmdline", "proc.name");
   if (!command) return null;
 
-  const user = knownField(alert, "user.name");
-  const login = knownField(alert, "user.loginname", "origin.user");
-  const address = knownField(alert, "origin.address");
-  const object = knownField(alert, "fs.path.written", "fd.name");
+  const user = firstField(alert, "user.name");
+  const login = firstField(alert, "user.loginname", "origin.user");
+  const address = firstField(alert, "origin.address");
+  const target = firstField(alert, "fs.path.written", "fd.name");
   const facts = [
     user && `as ${user}`,
     login && login !== user && `login ${login}`,
@@ -183,47 +185,49 @@ function Command({ alert }: { alert: AlertType }) {
   return (
     <section class="alert-command">
       <p>
-        <code>{visible(command)}</code>
-        {object && !command.includes(object) && <code> → {visible(object)}</code>}
+        <code>{sanitize(command)}</code>
+        {target && !command.includes(target) && <code> → {sanitize(target)}</code>}
       </p>
-      <p class="quiet">{visible(facts.filter(Boolean).join(", "))}</p>
+      <p class="quiet">{sanitize(facts.filter(Boolean).join(", "))}</p>
     </section>
   );
 }
 
-/** Names the incident of an alert, with its status and its latest notes. */
-function PartOfIncident({ report: { incident, log } }: { report: IncidentDetails }) {
+/** Shows the alert's incident, with its status and latest notes. */
+function IncidentSummary({ details: { incident, log } }: { details: IncidentDetails }) {
   const { id, name, findings, status, classification, assignee } = incident;
   const notes = log.filter(({ note }) => note).slice(-NOTES_MAX);
 
   return (
     <section>
       <p>
-        Part of the incident <a href={href(incidentUrl(id))}>{visible(name)}</a> with{" "}
+        Part of incident <a href={href(incidentUrl(id))}>{sanitize(name)}</a> with{" "}
         {plural(findings, "finding")}:{" "}
         <b>
-          {needsNoDecision(incident) ? "needs no decision" : statusText(status, classification)}
+          {isBelowTriageThreshold(incident)
+            ? "no triage needed"
+            : statusText(status, classification)}
         </b>
-        {assignee && `, assigned to ${visible(assignee)}`}
+        {assignee && `, assigned to ${sanitize(assignee)}`}
       </p>
       {notes.map(({ at, author, note }) => (
         <p key={at} class="note">
-          <b>{visible(author ?? "")}</b> <span class="dim">{moment(at)}</span> {visible(note)}
+          <b>{sanitize(author ?? "")}</b> <span class="dim">{shortTime(at)}</span> {sanitize(note)}
         </p>
       ))}
     </section>
   );
 }
 
-/** Shows the path as given beside the resolved path: attackers use links that look harmless. */
+/** Shows both the raw and resolved paths, because attackers use harmless-looking symlinks. */
 function ResolvedPath({ alert }: { alert: AlertType }) {
-  const given = field(alert, "fd.nameraw");
+  const raw = field(alert, "fd.nameraw");
   const resolved = field(alert, "fd.name");
-  if (!given || !resolved || given === resolved) return null;
+  if (!raw || !resolved || raw === resolved) return null;
   return (
     <section>
       <p>
-        Opened as <code>{visible(given)}</code>, resolves to <code>{visible(resolved)}</code>
+        Opened as <code>{sanitize(raw)}</code>, resolves to <code>{sanitize(resolved)}</code>
       </p>
     </section>
   );
@@ -236,14 +240,14 @@ function Description({ rule }: { rule: string }) {
   return (
     <section>
       <p>
-        <RuleText text={description} /> <a href={href(path)}>Rule</a>
+        <RuleText text={description} /> <a href={href(path)}>View rule</a>
       </p>
     </section>
   );
 }
 
 function Steps({ alert }: { alert: AlertType }) {
-  const steps = stepsOf(alert);
+  const steps = correlationSteps(alert);
   if (steps.length === 0) return null;
 
   return (
@@ -260,7 +264,7 @@ function Steps({ alert }: { alert: AlertType }) {
             <time class="quiet" dateTime={time} title={`${time} (UTC)`}>
               {clock(time)}
             </time>{" "}
-            {visible(event)}
+            {sanitize(event)}
           </li>
         ))}
       </ol>
@@ -268,12 +272,12 @@ function Steps({ alert }: { alert: AlertType }) {
   );
 }
 
-/** The process tree around an alert. A click on another alert in the tree opens that alert. */
+/** The alert's process tree. Clicking another alert in the tree opens it. */
 function Processes({ alert }: { alert: AlertType }) {
   const tree = useData<Tree>(`/v1/alerts/${alert.id}/process-tree`);
 
-  // Without a process tree, the names of the ancestors in the alert's fields are shown,
-  // the most distant one first. Level 2 is the grandparent.
+  // Without a process tree, fall back to the ancestor names in the alert's fields, oldest first.
+  // Level 2 is the grandparent.
   const names = [5, 4, 3, 2].map((level) => field(alert, `proc.aname[${level}]`));
   const chain = [...names, field(alert, "proc.pname"), field(alert, "proc.name")].filter(Boolean);
   if (tree.error?.status === 404 || tree.value?.processes.length === 0) {
@@ -281,7 +285,7 @@ function Processes({ alert }: { alert: AlertType }) {
     return (
       <section>
         <h2>Processes</h2>
-        <p class="mono">{chain.map(visible).join(" → ")}</p>
+        <p class="mono">{chain.map(sanitize).join(" → ")}</p>
       </section>
     );
   }
@@ -293,16 +297,20 @@ function Processes({ alert }: { alert: AlertType }) {
       <h2>
         Process tree <span class="dim">{alerts > 0 && plural(alerts, "alert")}</span>
       </h2>
-      <Loaded data={tree}>
+      <Loader data={tree}>
         {(value) => (
-          <ProcessTree tree={value} marked={value.alerted} onOpen={(open) => setParams({ open })} />
+          <ProcessTree
+            tree={value}
+            highlighted={value.alerted}
+            onOpen={(open) => setParams({ open })}
+          />
         )}
-      </Loaded>
+      </Loader>
     </section>
   );
 }
 
-function Earlier({ condition, finding }: { condition: string; finding: Finding | null }) {
+function FindingHistory({ condition, finding }: { condition: string; finding: Finding | null }) {
   const histogram = useData<Histogram>(
     query("/v1/histogram", { condition, since: "30days", steps: 30 }),
   ).value;
@@ -313,12 +321,12 @@ function Earlier({ condition, finding }: { condition: string; finding: Finding |
       <h2>
         Last 30 days{" "}
         <a href={href(findingUrl(finding.fingerprint))}>
-          {plural(finding.alerts, "alert")} of this finding
+          {plural(finding.alerts, "alert")} in this finding
         </a>
       </h2>
-      <Strip values={totalsOf(histogram)} width={300} height={24} />
+      <Sparkline values={stepTotals(histogram)} width={300} height={24} />
       <p class="quiet">
-        {finding.hostnames.length > 1 && `On ${finding.hostnames.map(visible).join(", ")}`}
+        {finding.hostnames.length > 1 && `On ${finding.hostnames.map(sanitize).join(", ")}`}
       </p>
     </section>
   );

@@ -1,11 +1,11 @@
-/** Alerts: findings or single alerts that match a condition, and one of them opened. */
+/** The Alerts page: findings or individual alerts that match a condition, and a details panel. */
 import {
-  activityOf,
   CRITICAL_PRIORITIES,
+  describeActivity,
+  describeOutcome,
   field,
-  outcomeOf,
   priorityClass,
-  resourceOf,
+  resourceName,
 } from "../../api/alerts";
 import { useData } from "../../api/data";
 import { statusText } from "../../api/incidents";
@@ -14,24 +14,24 @@ import type { Alerts, Alert as AlertType, Finding, Findings, Histogram } from ".
 import { Facets } from "../../components/facets";
 import { type Column, List } from "../../components/list";
 import { Menu } from "../../components/menu";
-import { alertsPath, SearchBar, selectRange } from "../../components/search-bar";
-import { Loaded, Message, Notice } from "../../components/states";
+import { SearchBar, searchPath, selectRange } from "../../components/search-bar";
+import { Loader, Message, Notice } from "../../components/states";
 import { Timeline } from "../../components/timeline";
-import { clock, count, day, plural, visible } from "../../format";
+import { clock, count, day, plural, sanitize } from "../../format";
 import { useKeys } from "../../keys";
 import { href, incidentUrl, param, path, setParams } from "../../url";
 import { Alert } from "./alert";
 import "./alerts.css";
 
-/** A row of the list: a finding with its latest alert, or a single alert. */
+/** A finding with its latest alert, or an individual alert. */
 interface Row {
   id: string;
   finding: Finding | null;
   alert: AlertType | null;
 }
 
-/** Returns whether new rows appear at once. Opening an alert pauses that. */
-const isFollowed = () => param("follow") !== "" && param("open") === "";
+/** Returns whether new rows appear immediately. Opening an alert pauses follow mode. */
+const isFollowing = () => param("follow") !== "" && param("open") === "";
 const isOldestFirst = () => param("by") === "alert" && param("order") === "oldest";
 
 function toggleFollow() {
@@ -43,27 +43,27 @@ function toggleFollow() {
 }
 
 export function AlertsPage() {
-  return param("by") === "alert" ? <SingleAlerts /> : <FindingsList />;
+  return param("by") === "alert" ? <AlertsList /> : <FindingsList />;
 }
 
 /**
- * The list with one row for each finding. A row has the ID of the finding's latest alert, which a
- * click opens. Rows are keyed by fingerprint, because that ID changes with each new alert.
+ * Lists one row per finding. Clicking a row opens the finding's latest alert. That alert's ID keeps
+ * changing, so rows are keyed by fingerprint.
  */
 function FindingsList() {
-  const rowOf = (finding: Finding): Row => ({
+  const toRow = (finding: Finding): Row => ({
     id: finding.latest?.id ?? "",
     finding,
     alert: finding.latest,
   });
-  const rowsOf = (page: Findings) => page.findings.map(rowOf);
+  const getRows = (page: Findings) => page.findings.map(toRow);
 
   const sort = param("sort") || "last_seen";
   const pages = usePages<Row, Findings>(
-    alertsPath("/findings", { sort }),
-    rowsOf,
-    fingerprintOf,
-    isFollowed(),
+    searchPath("/findings", { sort }),
+    getRows,
+    getFingerprint,
+    isFollowing(),
   );
   const total = pages.value && plural(pages.value.total, "finding");
 
@@ -72,32 +72,34 @@ function FindingsList() {
       pages={pages}
       isByFinding
       total={total ?? ""}
-      keyOf={fingerprintOf}
+      getKey={getFingerprint}
       columns={FINDING_COLUMNS}
     />
   );
 }
 
-const fingerprintOf = (row: Row) => row.finding?.fingerprint ?? row.id;
-const idOf = (row: Row) => row.id;
+const getFingerprint = (row: Row) => row.finding?.fingerprint ?? row.id;
+const getId = (row: Row) => row.id;
 
-function SingleAlerts() {
-  const rowsOf = (page: Alerts) =>
+function AlertsList() {
+  const getRows = (page: Alerts) =>
     page.alerts.map((alert): Row => ({ id: alert.id, finding: null, alert }));
   const pages = usePages<Row, Alerts>(
-    alertsPath("/alerts", { oldest_first: isOldestFirst() }),
-    rowsOf,
-    idOf,
-    isFollowed(),
+    searchPath("/alerts", { oldest_first: isOldestFirst() }),
+    getRows,
+    getId,
+    isFollowing(),
   );
-  return <Layout pages={pages} isByFinding={false} total="" keyOf={idOf} columns={ALERT_COLUMNS} />;
+  return (
+    <Layout pages={pages} isByFinding={false} total="" getKey={getId} columns={ALERT_COLUMNS} />
+  );
 }
 
 const activity: Column<Row> = {
   title: "Activity",
   class: "mono quiet only-wide",
-  cell: ({ alert }) => visible(activityOf(alert)),
-  text: ({ alert }) => visible(activityOf(alert)),
+  cell: ({ alert }) => sanitize(describeActivity(alert)),
+  text: ({ alert }) => sanitize(describeActivity(alert)),
 };
 const rule: Column<Row> = {
   title: "Rule",
@@ -105,19 +107,21 @@ const rule: Column<Row> = {
   class: "rule",
   cell: ({ finding, alert }) => (
     <>
-      {visible(finding?.rule ?? alert?.rule ?? "")}
-      <small class="quiet only-narrow">{visible(finding?.resource ?? alert?.hostname ?? "")}</small>
+      {sanitize(finding?.rule ?? alert?.rule ?? "")}
+      <small class="quiet only-narrow">
+        {sanitize(finding?.resource ?? alert?.hostname ?? "")}
+      </small>
     </>
   ),
-  text: ({ finding, alert }) => visible(finding?.rule ?? alert?.rule ?? ""),
+  text: ({ finding, alert }) => sanitize(finding?.rule ?? alert?.rule ?? ""),
 };
 
-/** Returns the origin of a finding. A finding without an incident has only its resource. */
-function originOf({ finding }: Row): string {
-  return visible(finding?.incident?.name ?? finding?.resource ?? "");
+/** Returns a finding's origin, or its resource if it has no incident. */
+function originName({ finding }: Row): string {
+  return sanitize(finding?.incident?.name ?? finding?.resource ?? "");
 }
 
-/** Links to the incident of a finding, with the status of that incident as its text. */
+/** Shows the status of a finding's incident as a link. */
 function IncidentLink({ finding: { incident, silence } }: { finding: Finding }) {
   if (!incident) return <>{silence && "silenced"}</>;
 
@@ -125,7 +129,7 @@ function IncidentLink({ finding: { incident, silence } }: { finding: Finding }) 
   return (
     <>
       <a href={href(incidentUrl(id))} tabIndex={-1}>
-        {status ? statusText(status, classification) : "needs no decision"}
+        {status ? statusText(status, classification) : "no triage needed"}
       </a>
       {undelivered.length > 0 && (
         <span class="bad" title={`Not delivered: ${undelivered.join(", ")}`}>
@@ -149,8 +153,8 @@ const FINDING_COLUMNS: Column<Row>[] = [
     title: "Origin",
     width: 240,
     class: "quiet only-wide",
-    cell: originOf,
-    text: originOf,
+    cell: originName,
+    text: originName,
   },
   activity,
   {
@@ -181,21 +185,21 @@ const ALERT_COLUMNS: Column<Row>[] = [
     title: "Host",
     width: 100,
     class: "quiet only-wide",
-    cell: ({ alert }) => visible(alert?.hostname ?? ""),
+    cell: ({ alert }) => sanitize(alert?.hostname ?? ""),
   },
   {
     title: "Resource",
     width: 140,
     class: "quiet only-wide",
     cell: ({ alert }) =>
-      alert && alert.hostname !== resourceOf(alert) && visible(resourceOf(alert)),
+      alert && alert.hostname !== resourceName(alert) && sanitize(resourceName(alert)),
   },
   activity,
   {
     title: "Outcome",
     width: 104,
     class: "quiet only-wide",
-    cell: ({ alert }) => alert && outcomeOf(alert),
+    cell: ({ alert }) => alert && describeOutcome(alert),
   },
 ];
 
@@ -206,8 +210,8 @@ function customColumns(): Column<Row>[] {
     .map((name) => ({
       title: name,
       class: "mono custom",
-      cell: ({ alert }) => visible(field(alert, name)),
-      text: ({ alert }) => visible(field(alert, name)),
+      cell: ({ alert }) => sanitize(field(alert, name)),
+      text: ({ alert }) => sanitize(field(alert, name)),
     }));
 }
 
@@ -215,52 +219,49 @@ interface LayoutProps {
   pages: Pages<Row, Findings | Alerts>;
   isByFinding: boolean;
   total: string;
-  keyOf: (row: Row) => string;
+  getKey: (row: Row) => string;
   columns: Column<Row>[];
 }
 
-/**
- * The page around the list of findings or of single alerts: search bar, timeline, facets, and the
- * opened alert. `pages.fresh` are rows that have arrived but are not in the list yet.
- */
-function Layout({ pages, isByFinding, total, keyOf, columns }: LayoutProps) {
-  // The chart has 180 bars. It is reloaded more often while the list follows new alerts.
+/** The layout shared by both lists: search bar, timeline, facets and details panel. */
+function Layout({ pages, isByFinding, total, getKey, columns }: LayoutProps) {
   const histogram = useData<Histogram>(
-    alertsPath("/histogram", { steps: 180 }),
-    isFollowed() ? 5_000 : 30_000,
+    searchPath("/histogram", { steps: 180 }),
+    isFollowing() ? 5_000 : 30_000,
   );
-  // Rows get headings with their day only if they are sorted by time.
+  // Date headings only make sense when sorting by time.
   const isByTime = !isByFinding || ["", "last_seen"].includes(param("sort"));
 
-  // The parameter `open` is the ID of the alert that is shown beside the list.
-  const opened = param("open");
-  const openedIndex = pages.rows.findIndex((row) => row.id === opened);
-  const openedRow = pages.rows[openedIndex];
+  // The `open` parameter is the ID of the alert in the details panel.
+  const openId = param("open");
+  const openIndex = pages.rows.findIndex((row) => row.id === openId);
+  const openRow = pages.rows[openIndex];
 
-  // Only the first opened alert adds a step for the Back button, not each move to another one.
-  const replacesHistory = opened !== "";
-  const open = (row: Row) => setParams({ open: row.id }, replacesHistory);
+  // Opening the panel adds a browser history entry, but moving between alerts doesn't.
+  const replaceHistory = openId !== "";
+  const open = (row: Row) => setParams({ open: row.id }, replaceHistory);
 
   useKeys({
-    Escape: () => opened && setParams({ open: null }),
+    Escape: () => openId && setParams({ open: null }),
     ".": pages.showNew,
     f: toggleFollow,
   });
 
-  // Findings can be sorted by several columns, while single alerts can only be reversed. `null`
-  // removes a parameter from the URL, which selects its default.
+  // Findings can be sorted by several columns, but individual alerts only by time. Defaults are
+  // omitted from the URL.
   const changeSort = (sort: string) => {
     if (isByFinding) setParams({ sort: sort === "last_seen" ? null : sort });
     else setParams({ order: isOldestFirst() ? null : "oldest", follow: null });
   };
   const hint = [total, histogram.value && describeTotal(histogram.value)];
 
-  // The search bar shows why a search is invalid. `Loaded` shows other errors, or a placeholder.
-  const invalid = pages.error?.status === 400 ? `${pages.error.message} ${pages.error.hint}` : "";
+  // The search bar reports invalid searches. `Loader` handles other errors and the loading state.
+  const searchError =
+    pages.error?.status === 400 ? `${pages.error.message} ${pages.error.hint}` : "";
 
   return (
     <>
-      <SearchBar hint={hint.filter(Boolean).join(" in ")} error={invalid}>
+      <SearchBar hint={hint.filter(Boolean).join(" in ")} error={searchError}>
         <button
           type="button"
           aria-pressed={isByFinding}
@@ -276,16 +277,16 @@ function Layout({ pages, isByFinding, total, keyOf, columns }: LayoutProps) {
         >
           Follow <kbd>F</kbd>
         </button>
-        <Export />
+        <ExportMenu />
       </SearchBar>
       {histogram.value && (
         <section class="time" aria-label="Alerts over time">
           <Timeline histogram={histogram.value} height={44} onSelect={selectRange} />
         </section>
       )}
-      <main class={opened ? "alerts-split opened" : "alerts-split"}>
-        {!opened && <h1 class="vh">Alerts</h1>}
-        {!opened && <Facets />}
+      <main class={openId ? "alerts-split opened" : "alerts-split"}>
+        {!openId && <h1 class="vh">Alerts</h1>}
+        {!openId && <Facets />}
         <div class="alerts-list">
           {pages.fresh.length > 0 && (
             <button type="button" class="new-rows" onClick={pages.showNew}>
@@ -294,35 +295,37 @@ function Layout({ pages, isByFinding, total, keyOf, columns }: LayoutProps) {
           )}
           {histogram.value?.reason && (
             <Notice kind="notice">
-              <p>Not all alerts are included: {histogram.value.reason}.</p>
+              <p>Some alerts are missing: {histogram.value.reason}.</p>
             </Notice>
           )}
-          {!invalid && (pages.error || !pages.value) && <Loaded data={pages}>{() => null}</Loaded>}
+          {!searchError && (pages.error || !pages.value) && (
+            <Loader data={pages}>{() => null}</Loader>
+          )}
           {pages.rows.length === 0 && pages.value && !pages.isStale && <NoRows />}
           {pages.rows.length > 0 && (
             <List
               label={isByFinding ? "Findings" : "Alerts"}
               rows={pages.rows}
-              // Beside an opened alert there is room for only five columns.
-              columns={opened ? columns.slice(0, 5) : [...columns, ...customColumns()]}
-              keyOf={keyOf}
+              // Only five columns fit next to the details panel.
+              columns={openId ? columns.slice(0, 5) : [...columns, ...customColumns()]}
+              getKey={getKey}
               rowClass={(row) =>
                 priorityClass(row.finding?.priority ?? row.alert?.priority ?? "debug")
               }
-              groupOf={(row) =>
+              getGroup={(row) =>
                 isByTime ? day(row.finding?.last_seen ?? row.alert?.time ?? 0) : ""
               }
               firstGroup={isByTime ? day(Date.now()) : ""}
               sort={(isByFinding && param("sort")) || "last_seen"}
               isAscending={isOldestFirst()}
               onSort={changeSort}
-              opened={openedRow ? keyOf(openedRow) : ""}
+              openKey={openRow ? getKey(openRow) : ""}
               onOpen={open}
-              onEnd={pages.more}
+              onEnd={pages.loadMore}
               onIdleAtTop={() => pages.fresh.length > 0 && pages.showNew()}
             />
           )}
-          {pages.rows.length > 0 && !opened && (
+          {pages.rows.length > 0 && !openId && (
             <footer>
               <span>{plural(pages.rows.length, "row")} loaded</span>
               {pages.isComplete && (
@@ -331,11 +334,11 @@ function Layout({ pages, isByFinding, total, keyOf, columns }: LayoutProps) {
             </footer>
           )}
         </div>
-        {opened && (
+        {openId && (
           <div class="alerts-opened">
             <Alert
-              id={opened}
-              navigation={<Navigation rows={pages.rows} index={openedIndex} open={open} />}
+              id={openId}
+              navigation={<Navigation rows={pages.rows} index={openIndex} open={open} />}
             />
           </div>
         )}
@@ -354,14 +357,11 @@ function describeNew(fresh: Row[]): string {
   const critical = fresh.filter(({ finding, alert }) =>
     CRITICAL_PRIORITIES.includes((finding ?? alert)?.priority ?? ""),
   ).length;
-  const least = fresh.length === RECENT_ROWS ? "At least " : "";
-  return `${least}${count(fresh.length)} new${critical ? `, ${critical} critical` : ""}`;
+  const prefix = fresh.length === RECENT_ROWS ? "At least " : "";
+  return `${prefix}${count(fresh.length)} new${critical ? `, ${critical} critical` : ""}`;
 }
 
-/**
- * The buttons that move from the opened alert to its neighbours, or close it. `index` is its
- * position in `rows`, or -1 if it is not among them.
- */
+/** The previous, next and close buttons. `index` is -1 if the open alert isn't in `rows`. */
 function Navigation({
   rows,
   index,
@@ -421,10 +421,10 @@ function NoRows() {
   }
   return (
     <Message title="No alerts match this condition">
-      <p>The condition excludes all alerts of the selected time range.</p>
+      <p>Try a different condition or a wider time range.</p>
       <div class="buttons">
         <button type="button" onClick={() => setParams({ q: null })}>
-          Remove the condition
+          Clear condition
         </button>
         <button type="button" onClick={() => setParams({ since: "7days", from: null, to: null })}>
           Search the last 7 days
@@ -434,7 +434,7 @@ function NoRows() {
   );
 }
 
-function Export() {
+function ExportMenu() {
   const columns = [
     "time",
     "priority",
@@ -442,24 +442,24 @@ function Export() {
     "hostname",
     ...param("columns").split(",").filter(Boolean),
   ].join(",");
-  const target = (format: string) =>
+  const exportUrl = (format: string) =>
     href(
-      `/api${alertsPath("/alerts/export", { format, columns: format === "csv" ? columns : "" })}`,
+      `/api${searchPath("/alerts/export", { format, columns: format === "csv" ? columns : "" })}`,
     );
 
   return (
     <Menu label="Export">
-      <a href={target("ndjson")} download="alerts.ndjson">
+      <a href={exportUrl("ndjson")} download="alerts.ndjson">
         All matching alerts as NDJSON
       </a>
-      <a href={target("csv")} download="alerts.csv">
+      <a href={exportUrl("csv")} download="alerts.csv">
         Visible columns as CSV
       </a>
     </Menu>
   );
 }
 
-/** One alert as a page of its own. Notifications link here. */
+/** The standalone alert page, which notifications link to. */
 export function AlertPage() {
   const id = path.value.slice("/alerts/".length);
   const back = (

@@ -1,21 +1,21 @@
-/** The whole audit log: who changed what, and when. */
+/** The full audit log: who changed what, and when. */
 import { query } from "../../api/client";
 import { useData } from "../../api/data";
 import type { AuditLog } from "../../api/types";
-import { Loaded } from "../../components/states";
-import { moment, plural, visible } from "../../format";
+import { Loader } from "../../components/states";
+import { plural, sanitize, shortTime } from "../../format";
 import { param, replaceParams } from "../../url";
 import "./audit.css";
 
 const REFRESH_MS = 10_000;
-const PERIODS: [string, string][] = [
-  ["", "All"],
-  ["24h", "Last 24 h"],
+const RANGES: [string, string][] = [
+  ["", "All time"],
+  ["24h", "Last 24 hours"],
   ["7days", "Last 7 days"],
   ["30days", "Last 30 days"],
 ];
 
-/** Lists who changed what. The filters for author (`author`) and period (`since`) are in the URL. */
+/** The `author` and `since` filters are stored in the URL. */
 export function AuditPage() {
   const log = useData<AuditLog>(
     query("/v1/audit", { author: param("author"), since: param("since") }),
@@ -35,11 +35,11 @@ export function AuditPage() {
             onChange={(event) => replaceParams({ author: event.currentTarget.value.trim() })}
           />
           <select
-            aria-label="Period"
+            aria-label="Time range"
             value={param("since")}
             onChange={(event) => replaceParams({ since: event.currentTarget.value })}
           >
-            {PERIODS.map(([value, name]) => (
+            {RANGES.map(([value, name]) => (
               <option key={value} value={value}>
                 {name}
               </option>
@@ -47,7 +47,7 @@ export function AuditPage() {
           </select>
         </form>
       </div>
-      <Loaded data={log}>
+      <Loader data={log}>
         {({ entries }) => (
           <table>
             <thead>
@@ -63,17 +63,17 @@ export function AuditPage() {
               {entries.map((entry) => (
                 <tr key={entry.at + entry.action + entry.object}>
                   <td class="quiet" title={entry.at}>
-                    {moment(entry.at)}
+                    {shortTime(entry.at)}
                   </td>
                   <td title={entry.author.kind}>
-                    <b>{visible(entry.author.name)}</b>
+                    <b>{sanitize(entry.author.name)}</b>
                   </td>
                   <td>{entry.action}</td>
-                  <td class="mono quiet only-wide" title={visible(entry.object)}>
-                    {visible(entry.object)}
+                  <td class="mono quiet only-wide" title={sanitize(entry.object)}>
+                    {sanitize(entry.object)}
                   </td>
                   <td class="change">
-                    {[entry.before, entry.after].filter(Boolean).map(visible).join(" → ")}
+                    {[entry.before, entry.after].filter(Boolean).map(sanitize).join(" → ")}
                   </td>
                 </tr>
               ))}
@@ -87,7 +87,7 @@ export function AuditPage() {
             </tbody>
           </table>
         )}
-      </Loaded>
+      </Loader>
     </main>
   );
 }

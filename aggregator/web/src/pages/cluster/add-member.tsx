@@ -1,21 +1,21 @@
-/** Registers a new member and shows how it joins. */
+/** Registers a new member and shows the join instructions. */
 import { useState } from "preact/hooks";
-import { reasonOf, request, revision } from "../../api/client";
+import { errorMessage, request, revision } from "../../api/client";
 import type { ClusterChange } from "../../api/types";
 import { Dialog } from "../../components/dialog";
 import { Secret } from "../../components/secret";
 
-/** The name, the label and an example of each field. */
-const FIELDS_OF_NEW_HOST = [["name", "DNS name or IP address", "aggregator-4.example.org"]];
-const FIELDS_OF_PREPARED_MEMBER = [
-  ["name", "Name in its certificate", "aggregator-4"],
+/** Each field's name, label and placeholder. */
+const NEW_HOST_FIELDS = [["name", "DNS name or IP address", "aggregator-4.example.org"]];
+const PRECONFIGURED_FIELDS = [
+  ["name", "Certificate name", "aggregator-4"],
   ["raft", "Address for other members", "aggregator-4.example.org:5051"],
   ["ingest", "Address for agents", "aggregator-4.example.org:5050"],
 ];
 
-/** Returns the request for a host that `tiercel-aggregator join --server` sets up, with its ports. */
-function newHost(address: string) {
-  // A name cannot have the colons of an IPv6 address, and an address with a port needs brackets.
+/** Builds the request for a host that will be set up by `tiercel-aggregator join --server`. */
+function newHostRequest(address: string) {
+  // IPv6 addresses need brackets before a port, and their colons aren't allowed in names.
   const host = address.includes(":") ? `[${address}]` : address;
   return {
     name: address.replaceAll(":", "-"),
@@ -26,31 +26,34 @@ function newHost(address: string) {
 }
 
 /**
- * A dialog in two steps: it asks for the address of a new member, and then shows how the member joins.
- * `added` is the server's response, once there is one. A prepared member needs no keys from the cluster.
+ * A two-step dialog that prompts for the new member's address, then shows the join instructions. A
+ * preconfigured member doesn't need keys from the cluster.
  */
 export function AddMember({ onClose }: { onClose: () => void }) {
-  const [added, setAdded] = useState<ClusterChange | null>(null);
-  const [isPrepared, setPrepared] = useState(false);
+  const [result, setResult] = useState<ClusterChange | null>(null);
+  const [isPreconfigured, setPreconfigured] = useState(false);
   const [error, setError] = useState("");
-  const fields = isPrepared ? FIELDS_OF_PREPARED_MEMBER : FIELDS_OF_NEW_HOST;
+  const fields = isPreconfigured ? PRECONFIGURED_FIELDS : NEW_HOST_FIELDS;
 
   const submit = async (data: FormData) => {
-    const member = isPrepared ? Object.fromEntries(data) : newHost(String(data.get("name")).trim());
+    const member = isPreconfigured
+      ? Object.fromEntries(data)
+      : newHostRequest(String(data.get("name")).trim());
     try {
-      setAdded(await request<ClusterChange>("POST", "/v1/cluster/members", member));
+      setResult(await request<ClusterChange>("POST", "/v1/cluster/members", member));
 
-      // This makes the page behind the dialog load its data again.
+      // Refresh the page behind the dialog.
       revision.value++;
     } catch (failure) {
-      setError(reasonOf(failure));
+      setError(errorMessage(failure));
     }
   };
 
   return (
     <Dialog title="Add member" onClose={onClose} onSubmit={submit}>
-      {added && (isPrepared ? <JoinToken added={added} /> : <JoinCommand added={added} />)}
-      {!added && (
+      {result &&
+        (isPreconfigured ? <JoinToken result={result} /> : <JoinCommand result={result} />)}
+      {!result && (
         <>
           {fields.map(([name, label, example]) => (
             <label key={name} class="field">
@@ -62,61 +65,60 @@ export function AddMember({ onClose }: { onClose: () => void }) {
             <label class="choice-row">
               <input
                 type="checkbox"
-                checked={isPrepared}
-                onChange={() => setPrepared(!isPrepared)}
+                checked={isPreconfigured}
+                onChange={() => setPreconfigured(!isPreconfigured)}
               />{" "}
-              It already has a certificate and a configuration
+              The member already has a certificate and configuration
             </label>
           </div>
         </>
       )}
-      {error && !added && (
+      {error && !result && (
         <p class="field bad" role="alert">
           {error}
         </p>
       )}
       <div class="buttons">
-        {!added && (
+        {!result && (
           <button type="submit" class="main">
             Create join token
           </button>
         )}
         <button type="button" onClick={onClose}>
-          {added ? "Close" : "Cancel"}
+          {result ? "Close" : "Cancel"}
         </button>
       </div>
     </Dialog>
   );
 }
 
-function JoinCommand({ added }: { added: ClusterChange }) {
+function JoinCommand({ result }: { result: ClusterChange }) {
   const server = `${location.hostname}:${location.port || 443}`;
   return (
     <>
       <Secret
-        name="Run this as root on the new host within 24 h. It is shown only once:"
-        text={`echo ${added.token} | tiercel-aggregator join --server ${server}`}
+        name="Run this as root on the new host within 24 hours. It is shown only once:"
+        text={`echo ${result.token} | tiercel-aggregator join --server ${server}`}
       />
       <p class="field">
-        Keep the command secret, because it gives access to the keys of the cluster. If you reach
-        this page through a proxy, replace <code>{server}</code> by the name and the API port of a
-        member.
+        Keep this command secret: it grants access to the cluster's keys. If you're connected
+        through a proxy, replace <code>{server}</code> with a member's hostname and API port.
       </p>
     </>
   );
 }
 
-function JoinToken({ added }: { added: ClusterChange }) {
+function JoinToken({ result }: { result: ClusterChange }) {
   return (
     <>
       <Secret
-        name="The join token is valid for 24 h and shown only once:"
-        text={added.token ?? ""}
+        name="The join token is valid for 24 hours and shown only once:"
+        text={result.token ?? ""}
       />
       <p class="field">
         Save it in a file on the new member, set <code>cluster.join.token_file</code> in its
         aggregator.yaml, and start the member. Then run{" "}
-        <code>tiercelctl cluster promote {added.member} --wait</code> to make it a voter.
+        <code>tiercelctl cluster promote {result.member} --wait</code> to make it a voter.
       </p>
     </>
   );

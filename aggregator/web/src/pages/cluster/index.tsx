@@ -1,30 +1,32 @@
-/** The page of the cluster: the health of its members, the accounting of alerts, and the audit log. */
+/** The Cluster page: member health, alert accounting and the audit log. */
 import type { ComponentChildren } from "preact";
 import { useState } from "preact/hooks";
 import { change } from "../../api/client";
 import { useData } from "../../api/data";
-import { may } from "../../api/session";
+import { can } from "../../api/session";
 import type { AuditLog, Counters, HealthReport, MemberHealth, Status } from "../../api/types";
-import { Loaded } from "../../components/states";
-import { Strip } from "../../components/strip";
-import { count, duration, moment, plural, visible } from "../../format";
+import { Sparkline } from "../../components/sparkline";
+import { Loader } from "../../components/states";
+import { count, duration, plural, sanitize, shortTime } from "../../format";
 import { href } from "../../url";
 import { AddMember } from "./add-member";
 import "./cluster.css";
 
 const REFRESH_MS = 10_000;
-/** Values beyond these limits are highlighted. The cluster's own warnings use the same limits. */
-const CERTIFICATE_MS = 30 * 86_400_000;
-const FSYNC_US = 10_000;
-const SKEW_MS = 1_000;
-const DISK_PERCENT = 85;
+/**
+ * Values beyond these thresholds are highlighted. The cluster's warnings use the same thresholds.
+ */
+const CERT_TTL_MS_MIN = 30 * 86_400_000;
+const FSYNC_US_MAX = 10_000;
+const SKEW_MS_MAX = 1_000;
+const DISK_PERCENT_MAX = 85;
 
 export function ClusterPage() {
   const health = useData<HealthReport>("/v1/cluster/doctor", REFRESH_MS);
   const status = useData<Status>("/v1/status", REFRESH_MS);
   return (
     <main class="page cluster" tabIndex={0}>
-      <Loaded data={health}>{(report) => <Members report={report} status={status.value} />}</Loaded>
+      <Loader data={health}>{(report) => <Members report={report} status={status.value} />}</Loader>
       <div class="columns">
         <Accounting />
         <Audit />
@@ -42,14 +44,11 @@ function headline({ members, voters, quorum }: HealthReport, status: Status | nu
   const failures = tolerated <= 1 ? "member failure" : "member failures";
 
   if (reachable < voters)
-    return `${plural(voters - reachable, "member")} unavailable, tolerates ${spare} further ${failures}`;
-  return `Cluster healthy, tolerates ${spare} ${failures}`;
+    return `${plural(voters - reachable, "member")} unavailable, can tolerate ${spare} more ${failures}`;
+  return `Cluster healthy, can tolerate ${spare} ${failures}`;
 }
 
-/**
- * The table of members with the warnings about them. Members that were added but have not joined yet
- * come last.
- */
+/** The member table and cluster warnings. Members that haven't joined yet are listed last. */
 function Members({ report, status }: { report: HealthReport; status: Status | null }) {
   const [isAdding, setAdding] = useState(false);
   const reachableCount = report.members.filter(({ reachable }) => reachable).length;
@@ -62,12 +61,12 @@ function Members({ report, status }: { report: HealthReport; status: Status | nu
           {reachableCount} of {plural(report.members.length, "member")} reachable
         </span>
         <span class="end">
-          {may("manage_members") && (
+          {can("manage_members") && (
             <button type="button" onClick={() => setAdding(true)}>
               Add member
             </button>
           )}
-          {may("backup") && (
+          {can("backup") && (
             <a class="button" href={href("/api/v1/cluster/backup")} download="tiercel-backup">
               Back up now
             </a>
@@ -83,9 +82,9 @@ function Members({ report, status }: { report: HealthReport; status: Status | nu
             <th class="only-wide">Version</th>
             <th class="num">Lag</th>
             <th class="num only-wide">Round trip</th>
-            <th class="trend only-wide">Log fsync, 24 h</th>
+            <th class="trend only-wide">Log fsync (24h)</th>
             <th class="num only-wide">fsync p99</th>
-            <th class="trend only-wide">Disk, 24 h</th>
+            <th class="trend only-wide">Disk (24h)</th>
             <th class="num only-wide">Disk</th>
             <th class="num only-wide">Clock skew</th>
             <th class="num only-wide">Certificate</th>
@@ -102,11 +101,11 @@ function Members({ report, status }: { report: HealthReport; status: Status | nu
           {status?.joining.map(({ id, name, raft }) => (
             <tr key={id}>
               <td>
-                <b>{visible(name)}</b>
+                <b>{sanitize(name)}</b>
               </td>
               <td class="quiet">joining</td>
               <td colSpan={11} class="quiet">
-                Expected at {visible(raft)}
+                Expected at {sanitize(raft)}
               </td>
             </tr>
           ))}
@@ -117,7 +116,7 @@ function Members({ report, status }: { report: HealthReport; status: Status | nu
           <h2>Warnings</h2>
           <ul>
             {report.warnings.map((warning) => (
-              <li key={warning}>{visible(warning)}</li>
+              <li key={warning}>{sanitize(warning)}</li>
             ))}
           </ul>
         </section>
@@ -130,11 +129,7 @@ function formatMicroseconds(us: number | null | undefined): string {
   return us ? `${(us / 1000).toFixed(1)} ms` : "–";
 }
 
-/**
- * One member in the table: name, role, version, lag in log entries, round trip, fsync times, disk
- * use, clock skew, time left of its certificate, and agents. `Value` is a cell that is highlighted
- * unless it `isNormal`; the constants are the limits of the normal range.
- */
+/** A member's health metrics. Lag is measured in log entries. */
 function MemberRow({
   member,
   report,
@@ -147,17 +142,19 @@ function MemberRow({
   const highestIndex = Math.max(...report.members.map(({ applied_index }) => applied_index ?? 0));
   const isLeader = status?.leader === member.id;
   const name =
-    member.name ?? status?.members.find(({ id }) => id === member.id)?.name ?? `member ${member.id}`;
+    member.name ??
+    status?.members.find(({ id }) => id === member.id)?.name ??
+    `member ${member.id}`;
 
   if (!member.reachable) {
     return (
       <tr>
         <td>
-          <b>{visible(name)}</b>
+          <b>{sanitize(name)}</b>
         </td>
         <td class="bad">unavailable</td>
         <td colSpan={11} class="quiet">
-          {visible(member.error ?? "")}
+          {sanitize(member.error ?? "")}
         </td>
       </tr>
     );
@@ -165,39 +162,39 @@ function MemberRow({
 
   const otherRole = member.voter ? "follower" : "learner";
   const role = isLeader ? "leader" : otherRole;
-  const certificateLeft = member.certificate_expires_at
+  const certTtl = member.certificate_expires_at
     ? Date.parse(member.certificate_expires_at) - Date.now()
     : null;
   const leaderVersion = report.members.find(({ id }) => id === status?.leader)?.version;
-  // Round trips and clock skews are measured from the member that made the report.
+  // Round-trip time and clock skew are relative to the reporting member.
   const isReporter = member.id === report.reported_by;
 
   return (
     <tr>
       <td>
-        <b>{visible(name)}</b>
+        <b>{sanitize(name)}</b>
       </td>
       <td class={isLeader ? "" : "quiet"}>{role}</td>
       <Value isNormal={!leaderVersion || member.version === leaderVersion}>{member.version}</Value>
       <td class="num quiet">{count(Math.max(0, highestIndex - (member.applied_index ?? 0)))}</td>
       <Value isNumber>{isReporter ? "–" : formatMicroseconds(member.round_trip_us)}</Value>
       <Trend values={member.log_write_trend_us} unit="µs" />
-      <Value isNumber isNormal={(member.log_write_p99_us ?? 0) < FSYNC_US}>
+      <Value isNumber isNormal={(member.log_write_p99_us ?? 0) < FSYNC_US_MAX}>
         {formatMicroseconds(member.log_write_p99_us)}
       </Value>
-      <Trend values={member.disk_used_trend_percent} unit="%" highest={100} />
-      <Value isNumber isNormal={(member.disk_used_percent ?? 0) < DISK_PERCENT}>
-        {member.disk_used_percent === null ? "–" : `${member.disk_used_percent} %`}
+      <Trend values={member.disk_used_trend_percent} unit="%" max={100} />
+      <Value isNumber isNormal={(member.disk_used_percent ?? 0) < DISK_PERCENT_MAX}>
+        {member.disk_used_percent === null ? "–" : `${member.disk_used_percent}%`}
       </Value>
-      <Value isNumber isNormal={Math.abs(member.clock_skew_ms) < SKEW_MS}>
+      <Value isNumber isNormal={Math.abs(member.clock_skew_ms) < SKEW_MS_MAX}>
         {isReporter ? "–" : `${member.clock_skew_ms} ms`}
       </Value>
-      <Value isNumber isNormal={certificateLeft === null || certificateLeft > CERTIFICATE_MS}>
-        {certificateLeft === null ? "–" : duration(certificateLeft)}
+      <Value isNumber isNormal={certTtl === null || certTtl > CERT_TTL_MS_MIN}>
+        {certTtl === null ? "–" : duration(certTtl)}
       </Value>
       <Value isNumber>{member.agents === null ? "–" : count(member.agents)}</Value>
       <td class="num">
-        {may("manage_members") && member.voter && !isLeader && (
+        {can("manage_members") && member.voter && !isLeader && (
           <button
             type="button"
             class="link"
@@ -233,52 +230,52 @@ function Value({
   );
 }
 
-/** A table cell with a bar for each of the last 24 hours. Missing hours at the start are empty. */
-function Trend({ values, unit, highest }: { values: number[]; unit: string; highest?: number }) {
-  const shown = [...Array(Math.max(0, 24 - values.length)).fill(0), ...values];
+/** A cell with hourly bars for the last 24 hours, left-padded if there isn't enough data. */
+function Trend({ values, unit, max }: { values: number[]; unit: string; max?: number }) {
+  const padded = [...Array(Math.max(0, 24 - values.length)).fill(0), ...values];
   return (
-    <td class="only-wide" title={`Each hour, in ${unit}: ${values.join(", ")}`}>
-      <Strip values={shown} {...(highest ? { highest } : {})} />
+    <td class="only-wide" title={`Hourly values (${unit}): ${values.join(", ")}`}>
+      <Sparkline values={padded} {...(max ? { max } : {})} />
     </td>
   );
 }
 
 /**
- * Shows what became of all alerts and notifications, as three lists with their totals. `imbalance`
- * is the difference between counters that must be equal, so it is 0 unless there is a bug.
+ * Breaks down all alerts and notifications by outcome. `imbalance` is the difference between
+ * counters that must be equal, so a nonzero value indicates a bug.
  */
 function Accounting() {
   const counters = useData<Counters>("/v1/counters", REFRESH_MS);
   return (
     <section>
-      <Loaded data={counters}>
+      <Loader data={counters}>
         {(value) => {
-          const { notifications: sent } = value;
-          const failed = sum(Object.values(sent.failed));
+          const { notifications } = value;
+          const failed = sum(Object.values(notifications.failed));
           return (
             <>
               <h2>
                 Alert accounting{" "}
                 <span class="dim">
                   at log index {value.applied_index};{" "}
-                  {value.imbalance === 0 ? "balanced" : `difference ${value.imbalance}`}
+                  {value.imbalance === 0 ? "balanced" : `off by ${value.imbalance}`}
                 </span>
               </h2>
               <div class="accounting">
-                <Sum
+                <Breakdown
                   name="Alerts accepted"
                   rows={[["notified", value.notified], ...Object.entries(value.suppressed)]}
                 />
-                <Sum
+                <Breakdown
                   name="Notifications"
                   rows={[
-                    ["delivered", sent.delivered],
-                    ["pending", sent.pending],
+                    ["delivered", notifications.delivered],
+                    ["pending", notifications.pending],
                     ["failed", failed],
-                    ["cancelled", sent.cancelled],
+                    ["canceled", notifications.canceled],
                   ]}
                 />
-                <Sum
+                <Breakdown
                   name="Not accepted"
                   rows={[
                     ["retransmitted by agents", value.retransmitted],
@@ -290,14 +287,14 @@ function Accounting() {
             </>
           );
         }}
-      </Loaded>
+      </Loader>
     </section>
   );
 }
 
 const sum = (values: number[]) => values.reduce((total, value) => total + value, 0);
 
-function Sum({ name, rows }: { name: string; rows: [string, number][] }) {
+function Breakdown({ name, rows }: { name: string; rows: [string, number][] }) {
   return (
     <div>
       <h3>{name}</h3>
@@ -315,7 +312,7 @@ function Sum({ name, rows }: { name: string; rows: [string, number][] }) {
   );
 }
 
-/** Describes an audit entry. The ID of a silence is replaced by its content. */
+/** Describes an audit entry, showing a silence's content instead of its ID. */
 function describe({ action, object, before, after }: AuditLog["entries"][number]): string {
   if (!object || /^[0-9a-f-]{32}/.test(object))
     return `${action}: ${[before, after].filter(Boolean).join(", ")}`;
@@ -330,20 +327,20 @@ function Audit() {
       <h2>
         Audit log <a href={href("/audit")}>View all</a>
       </h2>
-      <Loaded data={log}>
+      <Loader data={log}>
         {({ entries }) => (
           <ul class="audit">
             {entries.slice(0, 30).map((entry) => (
               <li key={entry.at + entry.action + entry.object}>
-                <time dateTime={entry.at}>{moment(entry.at)}</time>
-                <b>{visible(entry.author.name)}</b>
-                <span title={visible(describe(entry))}>{visible(describe(entry))}</span>
+                <time dateTime={entry.at}>{shortTime(entry.at)}</time>
+                <b>{sanitize(entry.author.name)}</b>
+                <span title={sanitize(describe(entry))}>{sanitize(describe(entry))}</span>
               </li>
             ))}
             {entries.length === 0 && <li class="quiet">No changes yet</li>}
           </ul>
         )}
-      </Loaded>
+      </Loader>
     </section>
   );
 }

@@ -1,11 +1,11 @@
-/** The programs, files and addresses of an incident: whether each is new, and where else it occurs. */
+/** An incident's programs, files and addresses: whether each is new, and where else it appears. */
 import { useEffect, useRef } from "preact/hooks";
 import { query } from "../../api/client";
 import { type Data, useData } from "../../api/data";
 import type { Artifact, Artifacts as ArtifactsType, IncidentDetails } from "../../api/types";
-import { Loaded } from "../../components/states";
+import { Loader } from "../../components/states";
 import { quote } from "../../condition";
-import { moment, plural, visible } from "../../format";
+import { plural, sanitize, shortTime } from "../../format";
 import { alertsHref } from "../../url";
 
 const KINDS = [
@@ -14,22 +14,22 @@ const KINDS = [
   ["address", "Addresses"],
 ] as const;
 
-/** The link "Around" shows the alerts from this long before the incident to this long after it. */
-const AROUND_MS = 600_000;
+/** How far before and after the incident the "Context" link searches. */
+const CONTEXT_MS = 600_000;
 
 /**
- * Returns whether an artifact is highlighted as new. Programs in system directories are not: they
- * usually come from packages, even if no earlier alert names them.
+ * Returns whether to highlight an artifact as new. Programs in system directories are excluded,
+ * because they usually come from packages even if no earlier alert mentions them.
  */
-export function isRemarkable(artifact: Artifact): boolean {
+export function isNotable(artifact: Artifact): boolean {
   const isSystemProgram =
     artifact.kind === "program" && /^\/(usr\/)?(s?bin|lib)/.test(artifact.value);
   return artifact.new && !isSystemProgram;
 }
 
 /**
- * Loads the artifacts of an incident. Each request searches the whole history, so the request is
- * repeated only when the number of findings changes.
+ * Loads an incident's artifacts. Each request searches the entire history, so this only refetches
+ * when the finding count changes.
  */
 export function useArtifacts(
   id: string,
@@ -38,38 +38,35 @@ export function useArtifacts(
 ): Data<ArtifactsType> {
   const data = useData<ArtifactsType>(query(`/v1/incidents/${id}/artifacts`, { kind }));
 
-  const known = useRef(findings);
+  const previousCount = useRef(findings);
   useEffect(() => {
-    if (known.current !== undefined && known.current !== findings) data.reload();
-    known.current = findings;
+    if (previousCount.current !== undefined && previousCount.current !== findings) data.reload();
+    previousCount.current = findings;
   }, [findings]);
 
   return data;
 }
 
-/**
- * Lists the programs, files and addresses in the alerts of an incident, and links to all alerts of
- * its hosts around that time.
- */
+/** Lists an incident's artifacts and links to all alerts on its hosts around the same time. */
 export function Artifacts({
   incident,
   data,
 }: Pick<IncidentDetails, "incident"> & { data: Data<ArtifactsType> }) {
   const hosts = `hostname in (${incident.hostnames.map(quote).join(", ")})`;
-  const from = new Date(Date.parse(incident.first_seen) - AROUND_MS).toISOString();
-  const to = new Date(Date.parse(incident.last_seen) + AROUND_MS).toISOString();
+  const from = new Date(Date.parse(incident.first_seen) - CONTEXT_MS).toISOString();
+  const to = new Date(Date.parse(incident.last_seen) + CONTEXT_MS).toISOString();
 
   return (
-    <section class="artifacts labelled">
+    <section class="artifacts labeled">
       <h2>
-        What its alerts name{" "}
+        Artifacts{" "}
         <span class="dim">
-          compared by time of receipt with the alerts in the history
-          {data.value?.complete === false && ", of which a part was not searched"}; “Where else?”
-          also finds what has raised no alert
+          compared with the alert history by time received
+          {data.value?.complete === false && " (partial search)"}; use “Where else?” to include
+          activity that didn't trigger an alert
         </span>
       </h2>
-      <Loaded data={data} rows={3}>
+      <Loader data={data} rows={3}>
         {({ artifacts }) => (
           <dl>
             {KINDS.map(([kind, title]) => (
@@ -80,48 +77,48 @@ export function Artifacts({
               />
             ))}
             <div>
-              <dt>Around</dt>
+              <dt>Context</dt>
               <dd>
                 <a href={alertsHref(hosts, from, to)}>
-                  All alerts of {visible(incident.hostnames.join(", "))}, 10 minutes before and
+                  All alerts on {sanitize(incident.hostnames.join(", "))}, 10 minutes before and
                   after
                 </a>
               </dd>
             </div>
           </dl>
         )}
-      </Loaded>
+      </Loader>
     </section>
   );
 }
 
-/** The artifacts of one kind, with the highlighted ones first. */
+/** Lists artifacts of one kind, with notable ones first. */
 function Group({ title, artifacts }: { title: string; artifacts: Artifact[] }) {
   if (artifacts.length === 0) return null;
 
   const sorted = artifacts.toSorted(
-    (left, right) => Number(isRemarkable(right)) - Number(isRemarkable(left)),
+    (left, right) => Number(isNotable(right)) - Number(isNotable(left)),
   );
   return (
     <div>
       <dt>{title}</dt>
       {sorted.map((artifact) => (
-        <Line key={artifact.value} {...artifact} />
+        <ArtifactRow key={artifact.value} {...artifact} />
       ))}
     </div>
   );
 }
 
-/** Lists the names if all of them are known. Otherwise returns a count such as `7 other hosts`. */
+/** Lists the names if all are known, or else returns a count such as `7 other hosts`. */
 function namesOrCount(total: number, names: string[], noun: string): string {
-  return total > names.length ? plural(total, `other ${noun}`) : visible(names.join(", "));
+  return total > names.length ? plural(total, `other ${noun}`) : sanitize(names.join(", "));
 }
 
 /**
- * Shows one artifact, since when it has been in alerts, and where else it was seen. A `new`
- * artifact first appeared with this incident. It is remarkable unless it is a system program.
+ * Shows when an artifact first appeared in an alert and where else it was seen. A `new` artifact
+ * first appeared in this incident.
  */
-function Line(artifact: Artifact) {
+function ArtifactRow(artifact: Artifact) {
   const {
     value,
     written,
@@ -137,19 +134,19 @@ function Line(artifact: Artifact) {
     other_hosts > 0 && `on ${namesOrCount(other_hosts, other_hostnames, "host")}`,
     other_workloads > 0 && `in ${namesOrCount(other_workloads, other_workload_names, "workload")}`,
   ].filter(Boolean);
-  const since = artifact.new ? "in no earlier alert" : `since ${moment(first_seen)}`;
+  const since = artifact.new ? "no earlier alerts" : `since ${shortTime(first_seen)}`;
 
   return (
     <dd>
       <a class="mono" href={alertsHref(condition, first_seen)}>
-        {visible(value)}
+        {sanitize(value)}
       </a>{" "}
       <span class="quiet">
         {written && "written, "}
-        {isRemarkable(artifact) ? <b class="warn">{since}</b> : since},{" "}
+        {isNotable(artifact) ? <b class="warn">{since}</b> : since},{" "}
         {others.length > 0
           ? `${artifact.new ? "later " : ""}also ${others.join(" and ")}`
-          : "no alert elsewhere"}
+          : "no alerts elsewhere"}
       </span>
     </dd>
   );

@@ -1,9 +1,9 @@
-/** What to look for on other hosts, with the search of their journals, and what to clean up. */
+/** The Indicators section, with its fleet-wide journal search, and the Cleanup section. */
 import { useState } from "preact/hooks";
-import { reasonOf, request } from "../../api/client";
-import { may, missingPermission } from "../../api/session";
+import { errorMessage, request } from "../../api/client";
+import { can, missingPermission } from "../../api/session";
 import type { ActivitySearch, Cleanup as File, Indicator } from "../../api/types";
-import { count, moment, visible } from "../../format";
+import { count, plural, sanitize, shortTime } from "../../format";
 
 const KINDS = { hash: "SHA-256", url: "URL", domain: "Domain", address: "Address" };
 
@@ -12,27 +12,27 @@ const FILE_KINDS = {
   job: "Job",
   unit: "Unit",
   account: "Account",
-  startup: "Start-up",
+  startup: "Startup",
   program: "Program",
   secret: "Secret",
-  copy: "Its copy",
+  copy: "Secret copy",
 };
 
-/** This many hosts are named for each reason why they were not searched. */
-const NAMES_MAX = 10;
+/** The maximum number of hosts to list per search warning. */
+const HOSTS_MAX = 10;
 
-/** The indicators. Those that every host has, such as the hash of `cat`, are folded. */
+/** Indicators common to every host, such as the hash of `cat`, are collapsed by default. */
 export function Indicators({ indicators }: { indicators: Indicator[] }) {
-  const [showsAll, setShowsAll] = useState(false);
+  const [isExpanded, setExpanded] = useState(false);
   if (indicators.length === 0) return null;
 
-  const shown = indicators.filter(({ routine }) => showsAll || !routine);
+  const shown = indicators.filter(({ routine }) => isExpanded || !routine);
   const copyAll = () => navigator.clipboard.writeText(shown.map(({ value }) => value).join("\n"));
 
   return (
-    <section class="indicators labelled">
+    <section class="indicators labeled">
       <h2>
-        What to look for
+        Indicators
         {shown.length > 1 && (
           <button type="button" class="link" onClick={copyAll}>
             Copy all
@@ -41,28 +41,28 @@ export function Indicators({ indicators }: { indicators: Indicator[] }) {
       </h2>
       <dl>
         {shown.map((indicator) => (
-          <Line key={indicator.value} indicator={indicator} />
+          <IndicatorRow key={indicator.value} indicator={indicator} />
         ))}
       </dl>
       {shown.length < indicators.length && (
-        <button type="button" class="link" onClick={() => setShowsAll(true)}>
-          Show {count(indicators.length - shown.length)} of the system, such as its programs
+        <button type="button" class="link" onClick={() => setExpanded(true)}>
+          Show {plural(indicators.length - shown.length, "common system indicator")}
         </button>
       )}
     </section>
   );
 }
 
-function Line({ indicator: { kind, value, source } }: { indicator: Indicator }) {
-  // A text says that the search runs, or why it has failed.
+function IndicatorRow({ indicator: { kind, value, source } }: { indicator: Indicator }) {
+  // A string is a progress or error message.
   const [result, setResult] = useState<ActivitySearch | string | null>(null);
   const [isSearching, setSearching] = useState(false);
 
   const search = async () => {
     setSearching(true);
-    setResult("Searching the journals of all hosts…");
-    const searching = request<ActivitySearch>("POST", "/v1/activity/search", { text: value });
-    setResult(await searching.catch((error) => `Failed to search: ${reasonOf(error)}`));
+    setResult("Searching journals on all hosts…");
+    const response = request<ActivitySearch>("POST", "/v1/activity/search", { text: value });
+    setResult(await response.catch((error) => `Search failed: ${errorMessage(error)}`));
     setSearching(false);
   };
 
@@ -70,7 +70,7 @@ function Line({ indicator: { kind, value, source } }: { indicator: Indicator }) 
     <div>
       <dt>{KINDS[kind]}</dt>
       <dd>
-        <code>{visible(value)}</code> <span class="dim">{visible(source)}</span>{" "}
+        <code>{sanitize(value)}</code> <span class="dim">{sanitize(source)}</span>{" "}
         <span class="actions">
           <button type="button" class="link" onClick={() => navigator.clipboard.writeText(value)}>
             Copy
@@ -78,7 +78,7 @@ function Line({ indicator: { kind, value, source } }: { indicator: Indicator }) 
           <button
             type="button"
             class="link"
-            disabled={isSearching || !may("search_activity")}
+            disabled={isSearching || !can("search_activity")}
             title={missingPermission("search_activity")}
             onClick={search}
           >
@@ -87,9 +87,9 @@ function Line({ indicator: { kind, value, source } }: { indicator: Indicator }) 
         </span>
         <div role="status">
           {typeof result === "string" ? (
-            <p class="found quiet">{visible(result)}</p>
+            <p class="found quiet">{sanitize(result)}</p>
           ) : (
-            result && <Found search={result} />
+            result && <SearchResults search={result} />
           )}
         </div>
       </dd>
@@ -97,58 +97,62 @@ function Line({ indicator: { kind, value, source } }: { indicator: Indicator }) 
   );
 }
 
-/** The result of a search, and what the search has not covered. */
-function Found({ search: { summary, matches, searched, missing } }: { search: ActivitySearch }) {
-  const doubts = new Map<string, string[]>();
-  const add = (doubt: string, host: string) =>
-    doubts.set(doubt, [...(doubts.get(doubt) ?? []), host]);
+/** Lists the matches and any hosts that weren't fully searched. */
+function SearchResults({
+  search: { summary, matches, searched, missing },
+}: {
+  search: ActivitySearch;
+}) {
+  const hostsByWarning = new Map<string, string[]>();
+  const add = (message: string, host: string) =>
+    hostsByWarning.set(message, [...(hostsByWarning.get(message) ?? []), host]);
   for (const { hostname, reason } of missing) add(`Not searched (${reason})`, hostname);
   for (const { hostname, warnings } of searched)
-    for (const warning of warnings) add(`Searched in part (${warning})`, hostname);
+    for (const warning of warnings) add(`Partially searched (${warning})`, hostname);
 
   return (
     <div class="found">
-      <b>{visible(summary)}</b>
+      <b>{sanitize(summary)}</b>
       <ul>
         {matches.map(({ hostname, origin, user, activity, entries, last_seen }, index) => (
           <li key={index}>
-            {visible([hostname, origin].filter(Boolean).join(", "))}:{" "}
-            <code>{visible(activity)}</code>{" "}
+            {sanitize([hostname, origin].filter(Boolean).join(", "))}:{" "}
+            <code>{sanitize(activity)}</code>{" "}
             <span class="dim">
-              {visible(user)} · {entries > 1 && `${count(entries)} entries, last `}
-              {moment(last_seen)}
+              {sanitize(user)} · {entries > 1 && `${count(entries)} entries, last `}
+              {shortTime(last_seen)}
             </span>
           </li>
         ))}
       </ul>
-      {[...doubts].map(([doubt, hosts]) => (
-        <p key={doubt} class="quiet">
-          {visible(`${doubt}: ${hosts.slice(0, NAMES_MAX).join(", ")}`)}
-          {hosts.length > NAMES_MAX && ` and ${count(hosts.length - NAMES_MAX)} more`}
+      {[...hostsByWarning].map(([message, hosts]) => (
+        <p key={message} class="quiet">
+          {sanitize(`${message}: ${hosts.slice(0, HOSTS_MAX).join(", ")}`)}
+          {hosts.length > HOSTS_MAX && ` and ${count(hosts.length - HOSTS_MAX)} more`}
         </p>
       ))}
     </div>
   );
 }
 
-/** The files that the incident has changed to stay, and the secrets that it has read. */
-export function Cleanup({ files, hasSeveralHosts }: { files: File[]; hasSeveralHosts: boolean }) {
+/** Lists the files modified for persistence and the secrets read during the incident. */
+export function Cleanup({ files, hasMultipleHosts }: { files: File[]; hasMultipleHosts: boolean }) {
   if (files.length === 0) return null;
 
   return (
-    <section class="cleanup labelled">
+    <section class="cleanup labeled">
       <h2>
-        What to clean up <span class="dim">as far as the rules of the agent watch these files</span>
+        Cleanup <span class="dim">limited to files that the agent's rules monitor</span>
       </h2>
       <dl>
         {files.map(({ kind, path, hostname, command }) => (
           <div key={`${kind} ${hostname} ${path}`}>
             <dt>{FILE_KINDS[kind]}</dt>
             <dd>
-              <code>{visible(path)}</code>{" "}
-              <span class="dim" title={visible(command)}>
-                {kind === "secret" ? "read" : "written"} by {visible(command.split(" ")[0] ?? "")}
-                {hasSeveralHosts && ` on ${visible(hostname)}`}
+              <code>{sanitize(path)}</code>{" "}
+              <span class="dim" title={sanitize(command)}>
+                {kind === "secret" ? "read" : "written"} by {sanitize(command.split(" ")[0] ?? "")}
+                {hasMultipleHosts && ` on ${sanitize(hostname)}`}
               </span>
             </dd>
           </div>

@@ -1,14 +1,13 @@
-/** The incidents that may be part of the same activity. Those that are selected share a decision. */
+/** Incidents that may be part of the same activity, and can be triaged together. */
 import { useState } from "preact/hooks";
 import { priorityClass } from "../../api/alerts";
-import { isClosed, ruleChainOf, statusText } from "../../api/incidents";
-import { may } from "../../api/session";
+import { isClosed, ruleChain, statusText } from "../../api/incidents";
+import { can } from "../../api/session";
 import type { IncidentDetails, RelatedIncident } from "../../api/types";
-import { age, count, plural, visible } from "../../format";
+import { age, count, plural, sanitize } from "../../format";
 import { href, incidentUrl } from "../../url";
 
-/** This many related incidents are shown until the user asks for all. */
-const FIRST_SHOWN = 4;
+const COLLAPSED_ROWS_MAX = 4;
 
 interface Props {
   details: IncidentDetails;
@@ -18,14 +17,15 @@ interface Props {
 }
 
 export function Related({ details: { related, related_total }, selected, onSelect }: Props) {
-  const [showsAll, setShowsAll] = useState(false);
+  const [isExpanded, setExpanded] = useState(false);
   if (related.length === 0) return null;
 
-  // A selected incident is always on the screen, because a decision will apply to it.
+  // Always show selected incidents, because decisions apply to them.
   const shown = related.filter(
-    ({ incident }, index) => showsAll || index < FIRST_SHOWN || selected.includes(incident.id),
+    ({ incident }, index) =>
+      isExpanded || index < COLLAPSED_ROWS_MAX || selected.includes(incident.id),
   );
-  const undecided = related.flatMap(({ incident }) => (isClosed(incident) ? [] : [incident.id]));
+  const unresolved = related.flatMap(({ incident }) => (isClosed(incident) ? [] : [incident.id]));
   const toggle = (id: string) =>
     onSelect(selected.includes(id) ? selected.filter((other) => other !== id) : [...selected, id]);
 
@@ -33,16 +33,16 @@ export function Related({ details: { related, related_total }, selected, onSelec
     <section class="related">
       <h2>
         {plural(related_total, "related incident")}
-        {may("acknowledge") && (
-          <span class="dim">A decision also applies to those that you select.</span>
+        {can("acknowledge") && (
+          <span class="dim">Select incidents to triage them with this one.</span>
         )}
-        {may("acknowledge") && undecided.length > 1 && (
+        {can("acknowledge") && unresolved.length > 1 && (
           <button
             type="button"
             class="link"
-            onClick={() => onSelect(selected.length > 0 ? [] : undecided)}
+            onClick={() => onSelect(selected.length > 0 ? [] : unresolved)}
           >
-            {selected.length > 0 ? "Select none" : `Select ${undecided.length} unresolved`}
+            {selected.length > 0 ? "Clear selection" : `Select ${unresolved.length} unresolved`}
           </button>
         )}
       </h2>
@@ -57,7 +57,7 @@ export function Related({ details: { related, related_total }, selected, onSelec
         ))}
       </ul>
       {shown.length < related.length ? (
-        <button type="button" class="link" onClick={() => setShowsAll(true)}>
+        <button type="button" class="link" onClick={() => setExpanded(true)}>
           Show {related.length - shown.length} more
         </button>
       ) : (
@@ -77,12 +77,12 @@ interface ItemProps {
 
 function Item({ item: { incident, reason }, isSelected, onToggle }: ItemProps) {
   return (
-    <li class={`${priorityClass(incident.priority)}${isSelected ? " marked" : ""}`}>
+    <li class={`${priorityClass(incident.priority)}${isSelected ? " highlighted" : ""}`}>
       <input
         type="checkbox"
-        aria-label={`Select ${visible(incident.name)}`}
+        aria-label={`Select ${sanitize(incident.name)}`}
         checked={isSelected}
-        disabled={!may("acknowledge")}
+        disabled={!can("acknowledge")}
         onChange={onToggle}
       />
       <div>
@@ -90,10 +90,10 @@ function Item({ item: { incident, reason }, isSelected, onToggle }: ItemProps) {
           <span class="vh">{incident.priority}</span>
         </span>
         <a class="rule" href={href(incidentUrl(incident.id))}>
-          {visible(incident.name)}
+          {sanitize(incident.name)}
         </a>{" "}
-        {visible(reason)}
-        <p class="quiet">{ruleChainOf(incident)}</p>
+        {sanitize(reason)}
+        <p class="quiet">{ruleChain(incident)}</p>
       </div>
       <span class="quiet">
         {statusText(incident.status, incident.classification)} ·{" "}

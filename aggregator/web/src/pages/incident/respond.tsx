@@ -1,7 +1,7 @@
-/** The buttons and the dialog with which a person stops a running process, and the active actions. */
+/** Controls for responding to a running process, and the list of active responses. */
 import { useEffect, useState } from "preact/hooks";
-import { change, changeError, reasonOf, request } from "../../api/client";
-import { may, missingPermission } from "../../api/session";
+import { change, changeError, errorMessage, request } from "../../api/client";
+import { can, missingPermission } from "../../api/session";
 import type {
   HostResponse,
   ResponseAction,
@@ -10,36 +10,32 @@ import type {
   RunningProcess,
 } from "../../api/types";
 import { DecisionDialog } from "../../components/decisions/dialog";
-import { clock, count, visible } from "../../format";
+import { clock, count, sanitize } from "../../format";
 
 const REASON_LENGTH_MAX = 100;
 
-/** Each action with its label, its effect, and the targets that it can hit. */
+/** Each action's label, description and supported targets. */
 const ACTIONS: Record<ResponseAction, [string, string, ResponseTarget[]]> = {
   collect: ["Collect", "Copies the program to a directory on the host.", ["process"]],
-  isolate: ["Isolate", "Cuts the network until you undo it or it expires.", ["container", "login"]],
-  pause: [
-    "Pause",
-    "Freezes all processes until you undo it or it expires.",
-    ["container", "login"],
-  ],
+  isolate: ["Isolate", "Blocks network access until undone or expired.", ["container", "login"]],
+  pause: ["Pause", "Freezes all processes until undone or expired.", ["container", "login"]],
   kill: ["Kill", "This cannot be undone.", ["process", "container", "login"]],
 };
 
 const TARGET_LABELS: Record<ResponseTarget, string> = {
   process: "This process and its descendants",
-  container: "Its container",
-  login: "Its whole login",
+  container: "The entire container",
+  login: "The entire login session",
 };
 
-function targetsOf(action: ResponseAction, process: RunningProcess): ResponseTarget[] {
-  // An agent of a later release can offer an action that this page does not know.
+function availableTargets(action: ResponseAction, process: RunningProcess): ResponseTarget[] {
+  // A newer agent may offer actions that this UI doesn't recognize.
   const [, , targets] = ACTIONS[action] ?? ["", "", []];
   return targets.filter((target) => process.targets.includes(target));
 }
 
-/** What the user has chosen to do. */
-export interface Intent {
+/** A response action awaiting confirmation. */
+export interface PendingAction {
   action: ResponseAction;
   process: RunningProcess;
   host: HostResponse;
@@ -48,9 +44,9 @@ export interface Intent {
 export function ResponseButtons({
   process,
   host,
-  onChoose,
-}: Omit<Intent, "action"> & { onChoose: (intent: Intent) => void }) {
-  const actions = host.actions.filter((action) => targetsOf(action, process).length > 0);
+  onSelect,
+}: Omit<PendingAction, "action"> & { onSelect: (pending: PendingAction) => void }) {
+  const actions = host.actions.filter((action) => availableTargets(action, process).length > 0);
   return (
     <span class="respond">
       {actions.map((action) => (
@@ -59,9 +55,9 @@ export function ResponseButtons({
           type="button"
           class="link"
           aria-label={`${ACTIONS[action][0]} PID ${process.pid}`}
-          disabled={!may("respond")}
+          disabled={!can("respond")}
           title={missingPermission("respond")}
-          onClick={() => onChoose({ action, process, host })}
+          onClick={() => onSelect({ action, process, host })}
         >
           {ACTIONS[action][0]}
         </button>
@@ -72,20 +68,23 @@ export function ResponseButtons({
 
 interface DialogProps {
   incident: string;
-  intent: Intent;
+  pending: PendingAction;
   onDone: (result: ResponseResult) => void;
   onClose: () => void;
 }
 
-/** The node itself says what it would hit, before the user can confirm. */
-export function ResponseDialog({ incident, intent, onDone, onClose }: DialogProps) {
-  const { action, process, host } = intent;
+/**
+ * Confirms a response action. Submission is disabled until the host reports which processes would
+ * be affected.
+ */
+export function ResponseDialog({ incident, pending, onDone, onClose }: DialogProps) {
+  const { action, process, host } = pending;
   const [label, effect] = ACTIONS[action];
-  const targets = targetsOf(action, process);
+  const targets = availableTargets(action, process);
   const [target, setTarget] = useState(targets[0]);
   const [preview, setPreview] = useState<ResponseResult | null>(null);
 
-  // If the user submits again after an error, the same ID keeps the node from acting twice.
+  // Reusing the ID makes it safe to resubmit after an error: the host won't act twice.
   const [requestId] = useState(() => crypto.getRandomValues(new Uint32Array(2)).join("-"));
   const path = `/v1/incidents/${incident}/responses`;
   const body = { hostname: process.hostname, process: process.id, action, target };
@@ -96,24 +95,24 @@ export function ResponseDialog({ incident, intent, onDone, onClose }: DialogProp
     request<ResponseResult>("POST", path, { ...body, preview: true }, signal).then(
       setPreview,
       (error) => {
-        if (!signal.aborted) changeError.value = `Failed to ask the host: ${reasonOf(error)}`;
+        if (!signal.aborted) changeError.value = `Failed to query the host: ${errorMessage(error)}`;
       },
     );
     return abort;
   }, [target]);
 
   const send = async (data: FormData) => {
-    const sent = { ...body, reason: data.get("reason"), request_id: `${requestId}-${target}` };
-    const result = await change<ResponseResult>(action, "POST", path, sent);
+    const payload = { ...body, reason: data.get("reason"), request_id: `${requestId}-${target}` };
+    const result = await change<ResponseResult>(action, "POST", path, payload);
     if (result) onDone(result);
     return result;
   };
 
   return (
     <DecisionDialog
-      title={`${label} on ${visible(process.hostname)}`}
+      title={`${label} on ${sanitize(process.hostname)}`}
       submitLabel={host.dry_run ? `${label} (dry run)` : label}
-      isWaiting={preview?.result !== "would_apply"}
+      isDisabled={preview?.result !== "would_apply"}
       send={send}
       onClose={onClose}
     >
@@ -137,7 +136,7 @@ export function ResponseDialog({ incident, intent, onDone, onClose }: DialogProp
         {preview ? (
           <Preview preview={preview} effect={effect} />
         ) : (
-          <p class="dim">Asking the host…</p>
+          <p class="dim">Querying the host…</p>
         )}
       </div>
       <label class="field">
@@ -155,18 +154,18 @@ function abortable() {
 
 function Preview({ preview, effect }: { preview: ResponseResult; effect: string }) {
   const { result, text, commands, processes, warning } = preview;
-  if (result !== "would_apply") return <p class="bad">The host {visible(text)}.</p>;
+  if (result !== "would_apply") return <p class="bad">The host {sanitize(text)}.</p>;
 
   return (
     <>
       <p>
-        The host {visible(text)}. That is {count(processes)}{" "}
+        The host {sanitize(text)}. This affects {count(processes)}{" "}
         {processes === 1 ? "process" : "processes"}:
       </p>
       <ul>
         {commands.map((command, index) => (
           <li key={index}>
-            <code>{visible(command)}</code>
+            <code>{sanitize(command)}</code>
           </li>
         ))}
         {processes > commands.length && (
@@ -174,20 +173,20 @@ function Preview({ preview, effect }: { preview: ResponseResult; effect: string 
         )}
       </ul>
       <p class="quiet">
-        {effect} {warning && visible(warning)}
+        {effect} {warning && sanitize(warning)}
       </p>
     </>
   );
 }
 
-/** The pauses and isolations on a host, and what keeps a person from acting there. */
+/** Shows a host's active pauses and isolations, and any restrictions on responding there. */
 export function HostState({
   incident,
   host,
   processes,
   onDone,
 }: Pick<DialogProps, "incident" | "onDone"> & { host: HostResponse; processes: RunningProcess[] }) {
-  const hostname = visible(host.hostname);
+  const hostname = sanitize(host.hostname);
   const undo = async (id: string) => {
     const path = `/v1/incidents/${incident}/responses/undo`;
     const result = await change<ResponseResult>("undo", "POST", path, {
@@ -196,19 +195,19 @@ export function HostState({
     });
     if (result) onDone(result);
   };
-  const limit = limitOf(host, processes);
+  const restriction = describeRestriction(host, processes);
 
   return (
     <>
       {host.active.map(({ id, action, target, requester, expires_at }) => (
         <p key={id} class="active-action">
-          <b>{action === "pause" ? "Paused" : "Isolated"}:</b> {visible(target)} on {hostname}{" "}
+          <b>{action === "pause" ? "Paused" : "Isolated"}:</b> {sanitize(target)} on {hostname}{" "}
           <span class="dim">
-            by {visible(requester)}, until {clock(expires_at)}
+            by {sanitize(requester)}, until {clock(expires_at)}
           </span>{" "}
           <button
             type="button"
-            disabled={!may("respond")}
+            disabled={!can("respond")}
             title={missingPermission("respond")}
             onClick={() => undo(id)}
           >
@@ -216,35 +215,33 @@ export function HostState({
           </button>
         </p>
       ))}
-      {limit && (
+      {restriction && (
         <p class="dim">
-          {hostname}: {limit}
+          {hostname}: {restriction}
         </p>
       )}
     </>
   );
 }
 
-/** Says why nothing or less can be done about the processes of a host, and how to change that. */
-function limitOf(host: HostResponse, processes: RunningProcess[]) {
-  const own = processes.filter(({ hostname }) => hostname === host.hostname);
-  if (own.length === 0) return null;
-  if (host.error) return `${visible(host.error)}.`;
+/** Explains why response actions are unavailable or limited on a host, and how to enable them. */
+function describeRestriction(host: HostResponse, processes: RunningProcess[]) {
+  const hostProcesses = processes.filter(({ hostname }) => hostname === host.hostname);
+  if (hostProcesses.length === 0) return null;
+  if (host.error) return `${sanitize(host.error)}.`;
 
   if (host.actions.length === 0)
     return (
       <>
         to stop processes from here, set <code>response.mode</code>, <code>actions</code> and{" "}
-        <code>manual</code> in its <code>agent.yaml</code>. The chapter “Response” of the manual
-        shows how.
+        <code>manual</code> in its <code>agent.yaml</code>. See the response guide in the manual.
       </>
     );
-  if (own.every(({ targets }) => targets.length === 0))
+  if (hostProcesses.every(({ targets }) => targets.length === 0))
     return (
       <>
-        only containers can be stopped, unless its <code>response.targets</code> is <code>all</code>
-        .
+        only containers can be stopped unless its <code>response.targets</code> is <code>all</code>.
       </>
     );
-  return host.dry_run && `actions are dry runs, because ${visible(host.dry_run)}.`;
+  return host.dry_run && `actions are dry runs because ${sanitize(host.dry_run)}.`;
 }

@@ -1,28 +1,27 @@
-/** The processes of an incident's origin that run now. The agents are asked each time. */
+/** Running processes from an incident's origin, queried live from the agents. */
 import type { ComponentChildren } from "preact";
 import { useEffect, useState } from "preact/hooks";
 import { revision } from "../../api/client";
 import { useData } from "../../api/data";
 import type { ResponseResult, RunningProcess, RunningProcesses } from "../../api/types";
-import { Loaded } from "../../components/states";
-import { clock, count, moment, plural, visible } from "../../format";
-import { HostState, type Intent, ResponseButtons, ResponseDialog } from "./respond";
+import { Loader } from "../../components/states";
+import { clock, count, sanitize, shortTime } from "../../format";
+import { HostState, type PendingAction, ResponseButtons, ResponseDialog } from "./respond";
 
-/** This many processes are shown until the user asks for all. */
-const FIRST_SHOWN = 5;
+const COLLAPSED_ROWS_MAX = 5;
 
-/** After this time, killed processes have exited, and the record of a response has reached the log. */
-const SETTLED_MS = 1_000;
+/** How long to wait for killed processes to exit and for the response to appear in the log. */
+const SETTLE_DELAY_MS = 1_000;
 
-export function Running({ id, hasSeveralHosts }: { id: string; hasSeveralHosts: boolean }) {
+export function Running({ id, hasMultipleHosts }: { id: string; hasMultipleHosts: boolean }) {
   const data = useData<RunningProcesses>(`/v1/incidents/${id}/processes`);
-  const [showsAll, setShowsAll] = useState(false);
-  const [intent, setIntent] = useState<Intent | null>(null);
+  const [isExpanded, setExpanded] = useState(false);
+  const [pending, setPending] = useState<PendingAction | null>(null);
   const [result, setResult] = useState<ResponseResult | null>(null);
 
   useEffect(() => {
     if (!result) return;
-    const timer = setTimeout(() => revision.value++, SETTLED_MS);
+    const timer = setTimeout(() => revision.value++, SETTLE_DELAY_MS);
     return () => clearTimeout(timer);
   }, [result]);
 
@@ -43,33 +42,33 @@ export function Running({ id, hasSeveralHosts }: { id: string; hasSeveralHosts: 
       </h2>
       {result && (
         <p role="status" class={["applied", "undone"].includes(result.result) ? "" : "bad"}>
-          Result: {visible(result.text)}.
+          Result: {sanitize(result.text)}.
         </p>
       )}
-      {intent && (
+      {pending && (
         <ResponseDialog
           incident={id}
-          intent={intent}
+          pending={pending}
           onDone={setResult}
-          onClose={() => setIntent(null)}
+          onClose={() => setPending(null)}
         />
       )}
-      <Loaded data={data} rows={1}>
+      <Loader data={data} rows={1}>
         {({ processes, total, hosts_checked, missing, response }) => {
-          const shown = showsAll ? processes : processes.slice(0, FIRST_SHOWN);
+          const shown = isExpanded ? processes : processes.slice(0, COLLAPSED_ROWS_MAX);
           return (
             <>
               {hosts_checked > 0 && total === 0 && (
                 <p class="quiet">
-                  No process of this origin runs{missing.length > 0 && " on the other hosts"}.
+                  No running processes from this origin{missing.length > 0 && " on other hosts"}.
                 </p>
               )}
               <ul>
                 {shown.map((process) => (
-                  <Line
+                  <ProcessRow
                     key={`${process.hostname} ${process.pid}`}
                     process={process}
-                    namesHost={hasSeveralHosts}
+                    showHost={hasMultipleHosts}
                   >
                     {response
                       .filter(({ hostname }) => hostname === process.hostname)
@@ -78,19 +77,19 @@ export function Running({ id, hasSeveralHosts }: { id: string; hasSeveralHosts: 
                           key={host.hostname}
                           process={process}
                           host={host}
-                          onChoose={setIntent}
+                          onSelect={setPending}
                         />
                       ))}
-                  </Line>
+                  </ProcessRow>
                 ))}
               </ul>
               {shown.length < processes.length ? (
-                <button type="button" class="link" onClick={() => setShowsAll(true)}>
+                <button type="button" class="link" onClick={() => setExpanded(true)}>
                   Show {count(processes.length - shown.length)} more
                 </button>
               ) : (
                 total > shown.length && (
-                  <p class="dim">{plural(total - shown.length, "further one")} not listed</p>
+                  <p class="dim">{count(total - shown.length)} more not shown</p>
                 )
               )}
               {response.map((host) => (
@@ -104,42 +103,42 @@ export function Running({ id, hasSeveralHosts }: { id: string; hasSeveralHosts: 
               ))}
               {missing.map(({ hostname, reason }) => (
                 <p key={hostname} class="quiet">
-                  Not known for {visible(hostname)}: {visible(reason)}.
+                  Couldn't check {sanitize(hostname)}: {sanitize(reason)}.
                 </p>
               ))}
             </>
           );
         }}
-      </Loaded>
+      </Loader>
     </section>
   );
 }
 
-interface LineProps {
+interface ProcessRowProps {
   process: RunningProcess;
-  namesHost: boolean;
-  /** The buttons. */
+  showHost: boolean;
+  /** The response buttons. */
   children: ComponentChildren;
 }
 
-function Line({ process, namesHost, children }: LineProps) {
+function ProcessRow({ process, showHost, children }: ProcessRowProps) {
   const facts = [
     `PID ${process.pid}`,
-    namesHost && `on ${process.hostname}`,
+    showHost && `on ${process.hostname}`,
     process.user,
-    `since ${moment(process.started_at)}`,
+    `since ${shortTime(process.started_at)}`,
   ];
 
   return (
     <li>
-      <code>{visible(process.command)}</code> {process.alerted && <b class="bad">has alerted</b>}
+      <code>{sanitize(process.command)}</code> {process.alerted && <b class="bad">alerted</b>}
       {children}
       <p class="dim">
-        {visible(facts.filter(Boolean).join(" · "))}
+        {sanitize(facts.filter(Boolean).join(" · "))}
         {process.sockets.map((socket) => (
           <span key={socket}>
             {" · "}
-            <code>{visible(socket.replace("->", " → "))}</code>
+            <code>{sanitize(socket.replace("->", " → "))}</code>
           </span>
         ))}
       </p>

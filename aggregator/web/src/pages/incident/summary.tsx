@@ -1,15 +1,15 @@
-/** The facts below the title of an incident: where it came from, and what was decided. */
+/** The summary under an incident's title: its origin and triage status. */
 import type { ComponentChildren } from "preact";
-import { EXPIRED_EXPLANATION, needsNoDecision, statusText } from "../../api/incidents";
-import { may, session } from "../../api/session";
+import { EXPIRED_EXPLANATION, isBelowTriageThreshold, statusText } from "../../api/incidents";
+import { can, session } from "../../api/session";
 import type { Incident, IncidentDetails, LogEntry } from "../../api/types";
 import { openDialog } from "../../components/decisions";
 import { decide, type Subject } from "../../components/decisions/subject";
 import { equals } from "../../condition";
-import { clockAfter, dayClock, moment, title, visible } from "../../format";
+import { dateTime, endTime, sanitize, shortTime, title } from "../../format";
 import { href, link } from "../../url";
 
-/** The kinds of log entries that change the status of an incident. */
+/** The log entry kinds that change an incident's status. */
 const STATUS_CHANGES: LogEntry["kind"][] = [
   "acknowledged",
   "resolved",
@@ -27,34 +27,34 @@ const ORIGIN_KINDS: Record<Incident["origin"]["kind"], string> = {
   container: "Container",
   kubernetes_user: "Kubernetes user",
   host: "No known login, job or service",
-  component: "Tiercel's component",
-  overflow: "Several origins",
+  component: "Tiercel component",
+  overflow: "Multiple origins",
 };
 
-/** `subject` has the incident, and the related incidents that the user has selected. */
+/** `subject` includes the incident and any selected related incidents. */
 export function Summary({ details, subject }: { details: IncidentDetails; subject: Subject }) {
   const { incident, entry_point, log } = details;
 
-  // The entry point of a login or a job begins with its origin, so the two share one line.
+  // For logins and jobs, the entry point starts with the origin, so show both on one line.
   const { description } = incident.origin;
-  const beginsWithOrigin = description !== "" && entry_point.startsWith(description);
+  const startsWithOrigin = description !== "" && entry_point.startsWith(description);
 
   return (
     <div class="summary">
       <dl>
-        <Fact name={beginsWithOrigin ? "Entry point" : "Origin"}>
+        <Fact name={startsWithOrigin ? "Entry point" : "Origin"}>
           <Origin origin={incident.origin} />
-          {beginsWithOrigin && visible(entry_point.slice(description.length))}
+          {startsWithOrigin && sanitize(entry_point.slice(description.length))}
           {isSharedTerminal(incident) && (
-            <p class="dim">Any open login of this user can have typed the commands.</p>
+            <p class="dim">The commands could have come from any of this user's active logins.</p>
           )}
         </Fact>
-        {entry_point && !beginsWithOrigin && (
+        {entry_point && !startsWithOrigin && (
           <Fact name="Entry point">
-            <b>{visible(entry_point)}</b>
+            <b>{sanitize(entry_point)}</b>
           </Fact>
         )}
-        <Fact name="Time">{periodOf(details)}</Fact>
+        <Fact name="Time">{formatTimeSpan(details)}</Fact>
       </dl>
       <dl>
         <Fact name="Status">
@@ -63,7 +63,7 @@ export function Summary({ details, subject }: { details: IncidentDetails; subjec
         <Fact name="Assignee">
           <Assignee incident={incident} subject={subject} />
         </Fact>
-        {!needsNoDecision(incident) && log.every(({ kind }) => kind !== "notified") && (
+        {!isBelowTriageThreshold(incident) && log.every(({ kind }) => kind !== "notified") && (
           <Fact name="Notified">
             <span class="warn">No notification was delivered.</span>
           </Fact>
@@ -86,24 +86,24 @@ function isSharedTerminal({ origin }: Incident): boolean {
   return origin.kind === "login" && ["tmux", "screen", "systemd --user"].includes(origin.name);
 }
 
-/** Returns the times of the first and the last event. */
-function periodOf({ incident, timeline }: IncidentDetails): string {
-  const own = timeline.filter(({ silenced }) => !silenced);
-  const start = own[0]?.alert.time ?? incident.first_seen;
-  const lastTimes = own.map((entry) => entry.last_time);
+/** Formats the time span from the first event to the last. */
+function formatTimeSpan({ incident, timeline }: IncidentDetails): string {
+  const unsilenced = timeline.filter(({ silenced }) => !silenced);
+  const start = unsilenced[0]?.alert.time ?? incident.first_seen;
+  const lastTimes = unsilenced.map((entry) => entry.last_time);
   const end = lastTimes.toSorted().at(-1) ?? incident.last_seen;
-  if (dayClock(start) === dayClock(end)) return dayClock(start);
-  return `${dayClock(start)} to ${clockAfter(start, end)}`;
+  if (dateTime(start) === dateTime(end)) return dateTime(start);
+  return `${dateTime(start)} to ${endTime(start, end)}`;
 }
 
-/** The parts of an origin. The user, the address and the host link to all their incidents. */
+/** Describes an origin. The user, address and host each link to their incidents. */
 function Origin({ origin }: Pick<Incident, "origin">) {
   const { kind, host, user, address, name } = origin;
   if (kind === "overflow") {
     return (
       <>
-        The sender {visible(host)} has more findings than the cluster keeps for one sender. This
-        incident collects its further alerts, whatever their origin, so an attack can be among them.
+        Sender {sanitize(host)} exceeded its finding quota. This incident collects its additional
+        alerts regardless of origin, so they could include an attack.
       </>
     );
   }
@@ -112,39 +112,51 @@ function Origin({ origin }: Pick<Incident, "origin">) {
   return (
     <>
       {ORIGIN_KINDS[kind]}
-      {name && ` ${kind === "login" ? "in " : ""}${visible(name)}`}
+      {name && ` ${kind === "login" ? "in " : ""}${sanitize(name)}`}
       {isKubernetesUser ? (
         <OriginPart field="ka.user.name" value={user} />
       ) : (
-        <OriginPart word="of" field="origin.user" value={user} />
+        <OriginPart
+          preposition={kind === "login" ? "by" : "run by"}
+          field="origin.user"
+          value={user}
+        />
       )}
-      <OriginPart word="from" field="origin.address" value={address} />
-      <OriginPart word="on" field="hostname" value={host} />
+      <OriginPart preposition="from" field="origin.address" value={address} />
+      <OriginPart preposition="on" field="hostname" value={host} />
     </>
   );
 }
 
-function OriginPart({ word, field, value }: { word?: string; field: string; value: string }) {
+function OriginPart({
+  preposition,
+  field,
+  value,
+}: {
+  preposition?: string;
+  field: string;
+  value: string;
+}) {
   if (!value) return null;
   return (
     <>
-      {word ? ` ${word} ` : " "}
-      <a href={href(link("/incidents", { q: equals(field, value) }))}>{visible(value)}</a>
+      {preposition ? ` ${preposition} ` : " "}
+      <a href={href(link("/incidents", { q: equals(field, value) }))}>{sanitize(value)}</a>
     </>
   );
 }
 
-/** The status with its verdict, and the author, the time and the note of its latest change. */
+/** Shows the status and verdict, with the author, time and note from the last status change. */
 function Status({ incident, log }: Pick<IncidentDetails, "incident" | "log">) {
-  if (needsNoDecision(incident)) {
-    return <>Needs no decision, because all its alerts are less severe than a warning.</>;
+  if (isBelowTriageThreshold(incident)) {
+    return <>No triage needed. All alerts are below warning priority.</>;
   }
 
   const { status, classification } = incident;
   const change = log.findLast(({ kind }) => STATUS_CHANGES.includes(kind));
 
   const explanations: Partial<Record<LogEntry["kind"], string>> = {
-    new_findings: "New findings have arrived after the acknowledgement.",
+    new_findings: "New findings arrived after the incident was acknowledged.",
     recovered: "The component is healthy again.",
     expired: EXPIRED_EXPLANATION,
   };
@@ -153,9 +165,9 @@ function Status({ incident, log }: Pick<IncidentDetails, "incident" | "log">) {
   return (
     <>
       <b>{change && status === "open" ? "Reopened" : title(statusText(status, classification))}</b>
-      {change?.author && ` by ${visible(change.author)}`}
-      {change && `, ${moment(change.at)}`}
-      {change?.note && `: ${visible(change.note)}`}
+      {change?.author && ` by ${sanitize(change.author)}`}
+      {change && `, ${shortTime(change.at)}`}
+      {change?.note && `: ${sanitize(change.note)}`}
       {explanation && `. ${explanation}`}
     </>
   );
@@ -163,17 +175,17 @@ function Status({ incident, log }: Pick<IncidentDetails, "incident" | "log">) {
 
 function Assignee({ incident, subject }: { incident: Incident; subject: Subject }) {
   const user = session.value?.name ?? "";
-  const take = () => decide(subject, { action: "assign", assignee: user });
+  const assignToMe = () => decide(subject, { action: "assign", assignee: user });
 
   return (
     <>
-      <span class="assignee">{visible(incident.assignee ?? "Nobody")}</span>
-      {may("acknowledge") && incident.assignee !== user && (
-        <button type="button" class="link" onClick={take}>
-          Take
+      <span class="assignee">{sanitize(incident.assignee ?? "Unassigned")}</span>
+      {can("acknowledge") && incident.assignee !== user && (
+        <button type="button" class="link" onClick={assignToMe}>
+          Assign to me
         </button>
       )}
-      {may("acknowledge") && (
+      {can("acknowledge") && (
         <button type="button" class="link" onClick={() => openDialog("assign", subject)}>
           Assign…
         </button>

@@ -1,20 +1,20 @@
-/** Incidents: the current and the past ones, by status, verdict and assignee. */
+/** The Incidents page: current and past incidents, filtered by status, verdict and assignee. */
 import { priorityClass } from "../../api/alerts";
-import { EXPIRED_EXPLANATION, ruleChainOf, statusText, VERDICTS } from "../../api/incidents";
+import { EXPIRED_EXPLANATION, ruleChain, statusText, VERDICTS } from "../../api/incidents";
 import { usePages } from "../../api/pages";
 import { session } from "../../api/session";
 import type { Incident, Incidents } from "../../api/types";
 import { type Column, List } from "../../components/list";
-import { alertsPath, SearchBar } from "../../components/search-bar";
-import { Loaded, Message } from "../../components/states";
-import { count, day, hourMinute, moment, plural, title, visible } from "../../format";
+import { SearchBar, searchPath } from "../../components/search-bar";
+import { Loader, Message } from "../../components/states";
+import { count, day, hourMinute, plural, sanitize, shortTime, title } from "../../format";
 import { useKeys } from "../../keys";
 import { href, incidentUrl, navigate, param, setParams } from "../../url";
 import "./incidents.css";
 
 const STATUSES = ["open", "acknowledged", "resolved", "expired"];
 
-/** The list is sorted by the latest alert, unless the URL asks for the order of the queue. */
+/** The list is sorted by latest alert unless the URL specifies priority order. */
 const isByTime = () => param("sort") !== "priority";
 
 const COLUMNS: Column<Incident>[] = [
@@ -23,7 +23,7 @@ const COLUMNS: Column<Incident>[] = [
     sort: "last_seen",
     width: 92,
     class: "quiet only-wide",
-    cell: ({ last_seen }) => (isByTime() ? hourMinute(last_seen) : moment(last_seen)),
+    cell: ({ last_seen }) => (isByTime() ? hourMinute(last_seen) : shortTime(last_seen)),
   },
   {
     title: "Priority",
@@ -39,17 +39,17 @@ const COLUMNS: Column<Incident>[] = [
     cell: (incident) => (
       <>
         <a href={href(incidentUrl(incident.id))} tabIndex={-1}>
-          {visible(incident.name)}
+          {sanitize(incident.name)}
         </a>
         <small class="quiet only-narrow">
-          {moment(incident.last_seen)}, {statusText(incident.status, incident.classification)}:{" "}
-          {ruleChainOf(incident)}
+          {shortTime(incident.last_seen)}, {statusText(incident.status, incident.classification)}:{" "}
+          {ruleChain(incident)}
         </small>
       </>
     ),
-    text: ({ name }) => visible(name),
+    text: ({ name }) => sanitize(name),
   },
-  { title: "Rules", class: "quiet only-wide", cell: ruleChainOf, text: ruleChainOf },
+  { title: "Rules", class: "quiet only-wide", cell: ruleChain, text: ruleChain },
   { title: "Findings", width: 68, class: "num only-wide", cell: ({ findings }) => count(findings) },
   {
     title: "Status",
@@ -65,11 +65,11 @@ const COLUMNS: Column<Incident>[] = [
     title: "Assignee",
     width: 110,
     class: "quiet only-wide",
-    cell: ({ assignee }) => visible(assignee ?? ""),
+    cell: ({ assignee }) => sanitize(assignee ?? ""),
   },
 ];
 
-/** The filters are in the URL: `status`, `verdict`, `assignee`, and `group` for an incident group. */
+/** The `status`, `verdict`, `assignee` and `group` filters are stored in the URL. */
 export function IncidentsPage() {
   const filters = {
     status: param("status"),
@@ -78,38 +78,39 @@ export function IncidentsPage() {
     group: param("group"),
     sort: param("sort"),
   };
-  const idOf = ({ id }: Incident) => id;
+  const getId = ({ id }: Incident) => id;
   const pages = usePages<Incident, Incidents>(
-    alertsPath("/incidents", filters),
+    searchPath("/incidents", filters),
     ({ incidents }) => incidents,
-    idOf,
+    getId,
     false,
   );
   useKeys({ ".": pages.showNew });
 
-  // The search bar shows why a search is invalid. `Loaded` shows other errors, or a placeholder.
-  const invalid = pages.error?.status === 400 ? `${pages.error.message} ${pages.error.hint}` : "";
+  // The search bar reports invalid searches. `Loader` handles other errors and the loading state.
+  const searchError =
+    pages.error?.status === 400 ? `${pages.error.message} ${pages.error.hint}` : "";
 
   return (
     <>
-      <SearchBar error={invalid} />
+      <SearchBar error={searchError} />
       <main class="incidents-page">
         <div class="page-head">
           <h1>{pages.value ? plural(pages.value.total, "incident") : "Incidents"}</h1>
           {param("group") && (
             <span class="quiet">
-              of one incident group{" "}
+              in this incident group{" "}
               <button type="button" class="link" onClick={() => setParams({ group: null })}>
                 Show all
               </button>
             </span>
           )}
           {pages.value?.complete === false && (
-            <span class="warn">A part of the history was not searched.</span>
+            <span class="warn">Part of the history was not searched.</span>
           )}
           {pages.fresh.length > 0 && (
             <button type="button" class="link" onClick={pages.showNew}>
-              {pages.fresh.length} new: show <kbd>.</kbd>
+              Show {pages.fresh.length} new <kbd>.</kbd>
             </button>
           )}
           <Filters incidents={pages.rows} />
@@ -117,23 +118,25 @@ export function IncidentsPage() {
         {pages.rows.some(({ status }) => status === "expired") && (
           <p class="quiet">{EXPIRED_EXPLANATION}</p>
         )}
-        {!invalid && (pages.error || !pages.value) && <Loaded data={pages}>{() => null}</Loaded>}
+        {!searchError && (pages.error || !pages.value) && (
+          <Loader data={pages}>{() => null}</Loader>
+        )}
         {pages.rows.length === 0 && pages.value?.total === 0 && <NoIncidents />}
         {pages.rows.length > 0 && (
           <List
             label="Incidents"
             rows={pages.rows}
             columns={COLUMNS}
-            keyOf={idOf}
+            getKey={getId}
             rowClass={({ priority }) => priorityClass(priority)}
-            groupOf={({ last_seen }) => (isByTime() ? day(last_seen) : "")}
+            getGroup={({ last_seen }) => (isByTime() ? day(last_seen) : "")}
             firstGroup={isByTime() ? day(Date.now()) : ""}
             sort={param("sort") || "last_seen"}
             isAscending={false}
             onSort={(sort) => setParams({ sort: sort === "last_seen" ? null : sort })}
-            opened=""
+            openKey=""
             onOpen={({ id }) => navigate(incidentUrl(id))}
-            onEnd={pages.more}
+            onEnd={pages.loadMore}
             onIdleAtTop={() => pages.fresh.length > 0 && pages.showNew()}
           />
         )}
@@ -142,7 +145,7 @@ export function IncidentsPage() {
   );
 }
 
-/** The inputs for the filters. The user and the assignees of `incidents` are suggested. */
+/** The filter controls. The assignee input suggests the current user and existing assignees. */
 function Filters({ incidents }: { incidents: Incident[] }) {
   const names = [session.value?.name, ...incidents.map(({ assignee }) => assignee)];
   const assignees = [...new Set(names.flatMap((name) => name ?? []))];
@@ -195,18 +198,18 @@ function NoIncidents() {
   if (filters.every((name) => !param(name))) {
     return (
       <Message title="No incidents in this time range">
-        <p>An alert with the priority warning or higher begins an incident.</p>
+        <p>Alerts with warning priority or higher open an incident.</p>
       </Message>
     );
   }
 
-  const removeFilters = () => setParams(Object.fromEntries(filters.map((name) => [name, null])));
+  const clearFilters = () => setParams(Object.fromEntries(filters.map((name) => [name, null])));
   return (
-    <Message title="No incidents match">
-      <p>The condition and the filters exclude all incidents of the selected time range.</p>
+    <Message title="No matching incidents">
+      <p>Try different filters or a wider time range.</p>
       <div class="buttons">
-        <button type="button" onClick={removeFilters}>
-          Remove the condition and the filters
+        <button type="button" onClick={clearFilters}>
+          Clear all filters
         </button>
       </div>
     </Message>

@@ -1,27 +1,27 @@
 /** Login with a password, a one-time link or single sign-on. */
 import { useState } from "preact/hooks";
-import { RequestError, reasonOf, request } from "../../api/client";
+import { errorMessage, RequestError, request } from "../../api/client";
 import { useData } from "../../api/data";
 import { loadSession } from "../../api/session";
 import type { LoginOptions } from "../../api/types";
 import { href, navigate, path } from "../../url";
 import "./login.css";
 
-/** Secret of a one-time link `/login#link=SECRET`. */
+/** Returns the secret from a one-time link, `/login#link=SECRET`. */
 const linkSecret = () => new URLSearchParams(location.hash.slice(1)).get("link");
 
-/** The reasons for which a single sign-on ends at `/login#error=CODE`, by their codes. */
-const SSO_REFUSALS = new Map([
-  ["denied", "The identity provider has denied the login."],
-  ["expired", "The login was begun in another window, or more than 10 minutes ago. Try again."],
-  ["no_role", "Your groups give you no role in Tiercel. Ask an admin to check api.oidc.roles."],
-  ["disabled", "Your user is disabled or cannot be added. Ask an admin."],
-  ["failed", "The single sign-on has failed. The log of the aggregator has the reason."],
+/** Messages for failed single sign-on attempts, which redirect to `/login#error=CODE`. */
+const SSO_ERRORS = new Map([
+  ["denied", "The identity provider denied the login."],
+  ["expired", "The login was started in another window or more than 10 minutes ago. Try again."],
+  ["no_role", "None of your groups has a Tiercel role. Ask an admin to check api.oidc.roles."],
+  ["disabled", "Your account is disabled or couldn't be created. Contact an admin."],
+  ["failed", "Single sign-on failed. Check the aggregator log for details."],
 ]);
 
-function ssoRefusal(): string {
+function ssoError(): string {
   const code = new URLSearchParams(location.hash.slice(1)).get("error");
-  return SSO_REFUSALS.get(code ?? "") ?? "";
+  return SSO_ERRORS.get(code ?? "") ?? "";
 }
 
 export function LoginPage() {
@@ -40,39 +40,38 @@ export function LoginPage() {
 
 /** The login form, which is also shown over a page whose session has expired. */
 export function LoginForm() {
-  // The secret of a one-time link for setting a password, if the page was opened with such a link.
   const [link] = useState(linkSecret);
-  // The entered name and password, kept if the server demands that the password be changed.
-  const [initial, setInitial] = useState<{ name: string; password: string }>();
-  // Whether the form sets a new password instead of asking for the current one.
-  const setsPassword = Boolean(link || initial);
-  const [error, setError] = useState(ssoRefusal);
+  // The submitted credentials, saved if the server requires a password change.
+  const [oldLogin, setOldLogin] = useState<{ name: string; password: string }>();
+  const isSettingPassword = Boolean(link || oldLogin);
+  const [error, setError] = useState(ssoError);
   const [isBusy, setBusy] = useState(false);
   const oidc = useData<LoginOptions>("/v1/login").value?.oidc;
 
   const submit = async (data: FormData) => {
     const name = String(data.get("name"));
     const password = String(data.get("password"));
-    if (setsPassword && password !== data.get("repeated")) return setError("The passwords differ.");
+    if (isSettingPassword && password !== data.get("repeated"))
+      return setError("Passwords don't match.");
 
     setBusy(true);
     try {
       if (link) await request("POST", "/v1/session/link", { link, password });
-      else if (initial)
-        await request("POST", "/v1/session", { ...initial, new_password: password });
+      else if (oldLogin)
+        await request("POST", "/v1/session", { ...oldLogin, new_password: password });
       else await request("POST", "/v1/session", { name, password });
 
       await loadSession();
-      // Leave the login page, and remove the secret of a one-time link from the URL.
-      const replacesHistory = true;
-      if (path.value === "/login") navigate("/", replacesHistory);
-      else if (link) navigate(path.value, replacesHistory);
+      // Leave the login page and strip any one-time link secret from the URL.
+      const replaceHistory = true;
+      if (path.value === "/login") navigate("/", replaceHistory);
+      else if (link) navigate(path.value, replaceHistory);
     } catch (reason) {
       if (reason instanceof RequestError && reason.code === "password_change_required") {
-        setInitial({ name, password });
+        setOldLogin({ name, password });
         setError("");
       } else {
-        setError(reasonOf(reason));
+        setError(errorMessage(reason));
       }
     }
     setBusy(false);
@@ -86,34 +85,34 @@ export function LoginForm() {
         submit(new FormData(event.currentTarget));
       }}
     >
-      <h1>{setsPassword ? "Set your password" : "Log in"}</h1>
+      <h1>{isSettingPassword ? "Set your password" : "Log in"}</h1>
       {!isSecureContext && (
         <p class="bad" role="alert">
-          Logins need HTTPS.{" "}
-          <a href={location.href.replace("http:", "https:")}>Open this page with HTTPS</a>, or give
-          the proxy a certificate.
+          Logging in requires HTTPS.{" "}
+          <a href={location.href.replace("http:", "https:")}>Open this page over HTTPS</a>, or add a
+          certificate to the proxy.
         </p>
       )}
-      {!setsPassword && (
+      {!isSettingPassword && (
         <label class="field">
-          <span>User name</span>
+          <span>Username</span>
           <input name="name" autocomplete="username" autocapitalize="off" required />
         </label>
       )}
       <label class="field">
-        <span>{setsPassword ? "New password, at least 12 characters" : "Password"}</span>
+        <span>{isSettingPassword ? "New password (at least 12 characters)" : "Password"}</span>
         <input
-          key={setsPassword}
+          key={isSettingPassword}
           name="password"
           type="password"
-          autocomplete={setsPassword ? "new-password" : "current-password"}
-          minLength={setsPassword ? 12 : undefined}
+          autocomplete={isSettingPassword ? "new-password" : "current-password"}
+          minLength={isSettingPassword ? 12 : undefined}
           required
         />
       </label>
-      {setsPassword && (
+      {isSettingPassword && (
         <label class="field">
-          <span>Repeat the password</span>
+          <span>Confirm password</span>
           <input name="repeated" type="password" autocomplete="new-password" required />
         </label>
       )}
@@ -124,9 +123,9 @@ export function LoginForm() {
       )}
       <div class="buttons">
         <button type="submit" class="main" disabled={isBusy}>
-          {setsPassword ? "Set password and log in" : "Log in"}
+          {isSettingPassword ? "Set password and log in" : "Log in"}
         </button>
-        {oidc && !setsPassword && (
+        {oidc && !isSettingPassword && (
           <a
             class="button"
             href={href(

@@ -1,22 +1,21 @@
 /**
- * Shows which agents, receivers and cluster members do not work, so that the reader can tell whether
- * "no alerts" means "no attack".
+ * Shows agent, receiver and cluster health, so that users can tell whether "no alerts" really means
+ * "no attack".
  */
 
 import { useData } from "../../api/data";
 import { clusterStatus } from "../../api/status";
 import type { Agents, Receivers } from "../../api/types";
-import { age, count, visible } from "../../format";
+import { age, count, sanitize } from "../../format";
 import { href } from "../../url";
-import { type AgentState, stateOf } from "../agents/state";
+import { type AgentState, agentState } from "../agents/state";
 import { isFailing } from "../receivers/state";
 import { REFRESH_MS } from "./refresh";
 
-/** Names of agents that the page lists for each state. */
+/** The maximum number of agents to list per state. */
 const NAMES_MAX = 3;
 
-/** A row with the names of the agents that are in one state. */
-function Names({
+function AgentsInState({
   label,
   state,
   agents,
@@ -25,12 +24,13 @@ function Names({
   state: AgentState;
   agents: Agents | null;
 }) {
-  // Each agent is compared with its own version, so that none counts as outdated here.
-  const found = agents?.agents.filter((agent) => stateOf(agent, agent.version) === state) ?? [];
-  if (found.length === 0) return null;
+  // Compare each agent with its own version so that none counts as outdated.
+  const matching =
+    agents?.agents.filter((agent) => agentState(agent, agent.version) === state) ?? [];
+  if (matching.length === 0) return null;
 
-  const names = found.slice(0, NAMES_MAX).map(({ name }) => visible(name));
-  if (found.length > NAMES_MAX) names.push(`${found.length - NAMES_MAX} more`);
+  const names = matching.slice(0, NAMES_MAX).map(({ name }) => sanitize(name));
+  if (matching.length > NAMES_MAX) names.push(`${matching.length - NAMES_MAX} more`);
 
   return (
     <>
@@ -44,20 +44,19 @@ function Names({
   );
 }
 
-/** Sums up whether alerts can get through: the states of agents, receivers and the cluster. */
+/** Summarizes whether alerts can be detected and delivered. */
 export function Coverage() {
   const agents = useData<Agents>("/v1/agents?limit=100", REFRESH_MS).value;
-  // Connected agents need their own request: in the full list, stopped agents come before them and
-  // could use up the limit.
+  // Fetch connected agents separately, because stopped agents sort ahead of them in the full list
+  // and could use up the limit.
   const connected = useData<Agents>("/v1/agents?state=connected&limit=100", REFRESH_MS).value;
   const receivers = useData<Receivers>("/v1/receivers", REFRESH_MS).value?.receivers;
   const status = clusterStatus.value;
 
-  // `counts` has the number of agents in each state. ISO times sort as texts, so `oldest` is the
-  // time of the oldest pending notification.
   const dropped = agents?.dropped ?? 0;
   const total = Object.values(agents?.counts ?? {}).reduce((sum, number) => sum + number, 0);
   const pending = receivers?.reduce((sum, receiver) => sum + receiver.pending, 0) ?? 0;
+  // ISO timestamps sort chronologically as strings.
   const oldest = receivers?.flatMap(({ oldest_at }) => oldest_at ?? []).sort()[0];
   const healthy = receivers?.filter((receiver) => !isFailing(receiver)).length;
 
@@ -73,14 +72,14 @@ export function Coverage() {
                 `${count(agents.counts.connected ?? 0)} of ${count(total)}`
               ) : (
                 <a class="warn" href={href("/agents")}>
-                  none: add one
+                  Add an agent
                 </a>
               )}
             </dd>
-            <Names label="Offline" state="offline" agents={agents} />
-            <Names label="Rejected" state="rejected" agents={agents} />
-            <Names label="Failed" state="failed" agents={connected} />
-            <Names label="Degraded" state="degraded" agents={connected} />
+            <AgentsInState label="Offline" state="offline" agents={agents} />
+            <AgentsInState label="Rejected" state="rejected" agents={agents} />
+            <AgentsInState label="Failed" state="failed" agents={connected} />
+            <AgentsInState label="Degraded" state="degraded" agents={connected} />
             <dt>Events dropped</dt>
             <dd>{dropped > 0 ? <a href={href("/agents")}>{count(dropped)}</a> : "0"}</dd>
           </>

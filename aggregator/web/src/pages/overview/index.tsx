@@ -1,12 +1,12 @@
-/** The start page: the queue of decisions, a chart of the alerts, and the state of monitoring. */
+/** The Overview page: the triage queue, an alert chart and monitoring coverage. */
 
 import { type Data, useData } from "../../api/data";
 import type { Facets, Histogram } from "../../api/types";
-import { alertsPath, SearchBar, selectRange, TimeRange } from "../../components/search-bar";
-import { Loaded } from "../../components/states";
-import { layersOf, Timeline } from "../../components/timeline";
+import { SearchBar, searchPath, selectRange, TimeRange } from "../../components/search-bar";
+import { Loader } from "../../components/states";
+import { Timeline, toLayers } from "../../components/timeline";
 import { equals, withTerm } from "../../condition";
-import { count, plural, title, visible } from "../../format";
+import { count, plural, sanitize, title } from "../../format";
 import { href, link, param, sharedParams } from "../../url";
 import { Coverage } from "./coverage";
 import { Queue } from "./queue";
@@ -14,7 +14,7 @@ import { REFRESH_MS } from "./refresh";
 import "./overview.css";
 
 export function OverviewPage() {
-  const facets = useData<Facets>(alertsPath("/facets", { field: "rule", top: 8 }), REFRESH_MS);
+  const facets = useData<Facets>(searchPath("/facets", { field: "rule", top: 8 }), REFRESH_MS);
   return (
     <>
       <SearchBar hasRange={false} />
@@ -32,27 +32,24 @@ export function OverviewPage() {
   );
 }
 
-/** Returns a link to the alerts that match the current condition and also `term`. */
+/** Returns a link to the alerts that match both the current condition and `term`. */
 function alertsWith(term: string): string {
   return href(link("/alerts", { ...sharedParams(), by: "alert", q: withTerm(param("q"), term) }));
 }
 
-/**
- * The chart of alerts over time. Each layer is one class of priorities, and its entry in the legend
- * links to those alerts.
- */
+/** Charts alerts over time by priority. Each legend entry links to the matching alerts. */
 function AlertTimeline() {
-  // For the default range of 24 h, each of the 144 bars stands for ten minutes.
+  // With the default 24-hour range, each of the 144 bars covers ten minutes.
   const histogram = useData<Histogram>(
-    alertsPath("/histogram", { steps: 144, baseline: true }),
+    searchPath("/histogram", { steps: 144, baseline: true }),
     REFRESH_MS,
   );
 
   return (
     <figure class="over-time">
-      <Loaded data={histogram} rows={3}>
+      <Loader data={histogram} rows={3}>
         {(value) => {
-          const layers = layersOf(value);
+          const layers = toLayers(value);
           const total = layers.reduce((sum, layer) => sum + layer.total, 0);
           return (
             <>
@@ -62,7 +59,7 @@ function AlertTimeline() {
                   {plural(total, "alert")}
                 </h2>
                 {value.baseline && (
-                  <span class="dim only-wide">dashed: median for this hour of the day</span>
+                  <span class="dim only-wide">dashed line: median for the time of day</span>
                 )}
                 <span class="legend">
                   {layers.map((layer) => (
@@ -82,37 +79,37 @@ function AlertTimeline() {
             </>
           );
         }}
-      </Loaded>
+      </Loader>
     </figure>
   );
 }
 
-/** Lists the rules with the most alerts. The `<i>` element is a bar for each count. */
+/** Lists the rules with the most alerts. The `<i>` element draws each count as a bar. */
 function NoisiestRules({ facets }: { facets: Data<Facets> }) {
   return (
     <section>
       <h2>
-        Noisiest rules <span class="dim">in the time range of the chart</span>
+        Noisiest rules <span class="dim">in the selected time range</span>
       </h2>
-      <Loaded data={facets}>
+      <Loader data={facets}>
         {({ facets }) => {
-          // The only facet is that of the rules, with the most frequent rule first.
+          // Only the rule facet was requested. Its values are sorted by count, descending.
           const rules = facets[0]?.values ?? [];
-          const most = rules[0]?.alerts ?? 1;
+          const max = rules[0]?.alerts ?? 1;
           return (
             <ul class="noisiest">
               {rules.map(({ value, alerts }) => (
                 <li key={value}>
-                  <a href={alertsWith(equals("rule", value))}>{visible(value)}</a>
+                  <a href={alertsWith(equals("rule", value))}>{sanitize(value)}</a>
                   <span>{count(alerts)}</span>
-                  <i style={{ width: `${(100 * alerts) / most}%` }} />
+                  <i style={{ width: `${(100 * alerts) / max}%` }} />
                 </li>
               ))}
               {rules.length === 0 && <li class="dim">No alerts in this time range</li>}
             </ul>
           );
         }}
-      </Loaded>
+      </Loader>
     </section>
   );
 }

@@ -1,6 +1,6 @@
 /**
- * The queue of the overview: the open incidents of any age, the most severe first, followed by
- * those that somebody has acknowledged. Incidents that differ only in the host share a row.
+ * The triage queue: all open incidents, most severe first, followed by acknowledged ones. Incidents
+ * that differ only by host are grouped into one row.
  */
 import { useEffect, useRef, useState } from "preact/hooks";
 import { PRIORITIES } from "../../api/alerts";
@@ -8,9 +8,9 @@ import { query, revision } from "../../api/client";
 import { type Data, useData } from "../../api/data";
 import type { Agents, IncidentGroup, Queue as QueueType } from "../../api/types";
 import { useDecisionKeys } from "../../components/decisions";
-import { subjectOfGroup } from "../../components/decisions/subject";
-import { Loaded, Message } from "../../components/states";
-import { count, plural, visible } from "../../format";
+import { subjectFromGroup } from "../../components/decisions/subject";
+import { Loader, Message } from "../../components/states";
+import { count, plural, sanitize } from "../../format";
 import { useKeys } from "../../keys";
 import { href, link, param } from "../../url";
 import { REFRESH_MS } from "./refresh";
@@ -18,97 +18,98 @@ import { Row } from "./row";
 
 const SECTIONS = ["open", "acknowledged"] as const;
 
-/** Only this many rows show their new programs, because each needs a search of the history. */
-const WITH_ARTIFACTS_MAX = 3;
+/** Only this many rows show new programs, because each requires a history search. */
+const ARTIFACT_ROWS_MAX = 3;
 
-/** About one screen of rows. These rows are drawn first, so that the page appears quickly. */
-const FIRST_ROWS = 20;
+/** About one screenful of rows, rendered first for a fast initial paint. */
+const INITIAL_ROWS = 20;
 
-/** An incident group, with its place on the page. */
-export interface Line {
+/** An incident group as displayed in the queue. */
+export interface QueueRow {
   /** The key includes the status, so it changes when the row moves to the other section. */
   key: string;
   group: IncidentGroup;
-  /** The row has left its section, and is shown only so that the rows below it do not move. */
+  /** The group left this section, but its row is kept so that the rows below don't shift. */
   isGone?: boolean;
 }
 
-function linesOf(queue: QueueType): Line[] {
+function toRows(queue: QueueType): QueueRow[] {
   return queue.groups.map((group) => ({ key: `${group.status} ${group.key}`, group }));
 }
 
-/** Returns whether the current group has an incident or a finding that the shown group lacks. */
-function hasNews(shown: IncidentGroup, current: IncidentGroup): boolean {
+/** Returns whether `current` has an incident or finding that isn't in `shown`. */
+function hasUnseenChanges(shown: IncidentGroup, current: IncidentGroup): boolean {
   const revisions = new Map(shown.incidents.map(({ id, revision }) => [id, revision]));
   return current.incidents.some(({ id, revision }) => revisions.get(id) !== revision);
 }
 
 /**
- * Updates the counts and times of the shown lines, but adds, removes and moves none of them. A line
- * with news stays as it is: the news could make it higher, and a decision must not cover what has
- * appeared a moment before the click.
+ * Updates counts and times without adding, removing or reordering rows. A row with unseen changes
+ * is left as is: updating it could make it taller, and a decision must not cover findings that
+ * appeared just before the click.
  */
-export function keepPlaces(shown: Line[], current: Line[]): Line[] {
-  return shown.map((line) => {
-    const updated = current.find(({ key }) => key === line.key);
-    if (!updated) return { ...line, isGone: true };
-    return hasNews(line.group, updated.group) ? { key: line.key, group: line.group } : updated;
+export function updateInPlace(shown: QueueRow[], current: QueueRow[]): QueueRow[] {
+  return shown.map((row) => {
+    const updated = current.find(({ key }) => key === row.key);
+    if (!updated) return { ...row, isGone: true };
+    return hasUnseenChanges(row.group, updated.group)
+      ? { key: row.key, group: row.group }
+      : updated;
   });
 }
 
 /**
- * Returns the lines to show. While the pointer or the focus is in the table, lines keep their
- * places, so that a click cannot hit another row than the intended one. Open lines that are new or
- * have news are held back meanwhile, until `showHeld` is called. `section` is the element around
- * the table.
+ * Returns the rows to display. While the table inside `section` is hovered or focused, rows keep
+ * their positions so that a click can't land on the wrong row. New or changed open rows are held
+ * back until `showHeld` is called.
  */
-function useSteadyLines(queue: Data<QueueType>, section: { current: HTMLElement | null }) {
-  // What the previous render showed. `revision` counts the changes that the user has made.
+function useStableRows(queue: Data<QueueType>, section: { current: HTMLElement | null }) {
+  // State from the previous render.
   const shown = useRef({
-    lines: [] as Line[],
+    rows: [] as QueueRow[],
     value: queue.value,
     revision: revision.value,
     path: queue.loadedPath,
   });
   const [, rerender] = useState(0);
-  const current = queue.value ? linesOf(queue.value) : [];
+  const current = queue.value ? toRows(queue.value) : [];
 
-  // A response that the user caused, by a decision or a new condition, is shown at once.
+  // Apply a response immediately if the user triggered it with a decision or a new condition.
   const isNewResponse = shown.current.value !== queue.value;
   const hasUserActed =
     shown.current.revision !== revision.value || shown.current.path !== queue.loadedPath;
   const isRequested = isNewResponse && hasUserActed;
-  const isInUse = section.current?.querySelector("tbody:hover, tbody:focus-within") && !isRequested;
-  const lines = isInUse ? keepPlaces(shown.current.lines, current) : current;
+  const isFrozen =
+    section.current?.querySelector("tbody:hover, tbody:focus-within") && !isRequested;
+  const rows = isFrozen ? updateInPlace(shown.current.rows, current) : current;
 
-  // The revision advances only with the response to a change, so `hasUserActed` holds until then.
+  // Don't record the new revision until its response arrives, so `hasUserActed` remains true.
   shown.current = {
-    lines,
+    rows,
     value: queue.value,
     revision: isRequested ? revision.value : shown.current.revision,
     path: queue.loadedPath,
   };
 
-  // Only lines that need a decision count as held, not those that are already acknowledged.
-  const held = current.filter(
-    ({ group }) => group.status === "open" && !lines.some((line) => line.group === group),
+  // Only count open rows, because acknowledged rows don't need triage.
+  const heldRows = current.filter(
+    ({ group }) => group.status === "open" && !rows.some((row) => row.group === group),
   );
   const showHeld = () => {
-    shown.current.lines = current;
+    shown.current.rows = current;
     rerender(Date.now());
   };
-  return { lines, held, showHeld };
+  return { rows, heldRows, showHeld };
 }
 
-/** The queue of incidents that wait for a decision, with their counts as heading. */
+/** The incidents awaiting triage, with their counts in the heading. */
 export function Queue() {
   const queue = useData<QueueType>(query("/v1/queue", { condition: param("q") }), REFRESH_MS);
   const section = useRef<HTMLElement>(null);
 
-  // New lines are held back while the user points at the table, so that its rows do not move.
-  const { lines, held, showHeld } = useSteadyLines(queue, section);
-  const highestHeld = PRIORITIES.find((priority) =>
-    held.some(({ group }) => group.priority === priority),
+  const { rows, heldRows, showHeld } = useStableRows(queue, section);
+  const heldPriority = PRIORITIES.find((priority) =>
+    heldRows.some(({ group }) => group.priority === priority),
   );
   useKeys({ ".": showHeld });
 
@@ -135,29 +136,29 @@ export function Queue() {
           </button>
         )}
         {queue.value?.complete === false && (
-          <span class="warn">A part of the history was not searched.</span>
+          <span class="warn">Part of the history was not searched.</span>
         )}
-        {held.length > 0 && (
+        {heldRows.length > 0 && (
           <button type="button" class="link bad" onClick={showHeld}>
-            {held.length} new or changed, {highestHeld?.toLowerCase()}: show <kbd>.</kbd>
+            Show {heldRows.length} new or changed ({heldPriority?.toLowerCase()}) <kbd>.</kbd>
           </button>
         )}
       </div>
-      <Loaded data={queue} rows={8}>
-        {(value) => (lines.length === 0 ? <Empty /> : <Table lines={lines} queue={value} />)}
-      </Loaded>
+      <Loader data={queue} rows={8}>
+        {(value) => (rows.length === 0 ? <EmptyQueue /> : <Table rows={rows} queue={value} />)}
+      </Loader>
     </section>
   );
 }
 
-function Empty() {
+function EmptyQueue() {
   const counts = useData<Agents>("/v1/agents?limit=1", REFRESH_MS).value?.counts;
   if (!param("q") && counts && Object.values(counts).every((count) => count === 0)) {
     return (
       <Message title="No agents">
         <p>
-          Nothing is monitored, unless Falco sends its alerts here. This prints the command that
-          adds a host:
+          Nothing is being monitored unless Falco sends alerts here. To get the command for
+          enrolling a host, run:
         </p>
         <code>tiercelctl agents token create</code>
       </Message>
@@ -165,37 +166,36 @@ function Empty() {
   }
 
   return (
-    <Message title="Nothing needs a decision">
+    <Message title="Nothing to triage">
       <p>
-        No incident with priority warning or higher is open
-        {param("q") && " that matches the condition"}.{" "}
-        <a href={href("/incidents")}>Past incidents</a> <a href={href("/silences")}>Silences</a>
+        No open incidents with warning priority or higher
+        {param("q") && " match the condition"}. <a href={href("/incidents")}>Past incidents</a>{" "}
+        <a href={href("/silences")}>Silences</a>
       </p>
     </Message>
   );
 }
 
 /**
- * The table of the queue, with one body for each section. Keys act on the focused row, unless that
- * row has left the queue and only keeps its place (`isGone`).
+ * The queue table, with one `<tbody>` per section. Shortcuts apply to the focused row, unless its
+ * group has left that section.
  */
-function Table({ lines, queue }: { lines: Line[]; queue: QueueType }) {
-  // The selection is a key and not a position, so that an action cannot apply to another row that
-  // has moved to that position.
+function Table({ rows, queue }: { rows: QueueRow[]; queue: QueueType }) {
+  // Track the selection by key, so that an action can't hit a row that moved into the same slot.
   const [selected, select] = useState("");
-  const cursor = lines.findIndex(({ key }) => key === selected);
-  const current = lines[cursor]?.isGone ? undefined : lines[cursor]?.group;
+  const cursor = rows.findIndex(({ key }) => key === selected);
+  const current = rows[cursor]?.isGone ? undefined : rows[cursor]?.group;
 
-  const move = (by: number) => () => {
-    const index = Math.max(0, Math.min(lines.length - 1, cursor + by));
+  const move = (delta: number) => () => {
+    const index = Math.max(0, Math.min(rows.length - 1, cursor + delta));
     document.querySelector<HTMLElement>(`.queue [data-index="${index}"]`)?.focus();
   };
   useKeys({ j: move(1), k: move(-1), ArrowDown: move(1), ArrowUp: move(-1) });
-  useDecisionKeys(current ? subjectOfGroup(current) : null);
+  useDecisionKeys(current ? subjectFromGroup(current) : null);
 
-  // The first render shows only FIRST_ROWS rows. The other rows follow in a second render.
-  const [isDrawn, setDrawn] = useState(false);
-  useEffect(() => setDrawn(true), []);
+  // Defer rows beyond `INITIAL_ROWS` to a second render.
+  const [isMounted, setMounted] = useState(false);
+  useEffect(() => setMounted(true), []);
 
   return (
     <table class="queue" aria-label="Queue">
@@ -207,28 +207,28 @@ function Table({ lines, queue }: { lines: Line[]; queue: QueueType }) {
         <col class="state" />
       </colgroup>
       {SECTIONS.map((status) => {
-        const sectionLines = lines.filter(
-          ({ group }, index) => group.status === status && (isDrawn || index < FIRST_ROWS),
+        const sectionRows = rows.filter(
+          ({ group }, index) => group.status === status && (isMounted || index < INITIAL_ROWS),
         );
         return (
           <tbody key={status} class={status}>
-            {sectionLines.length > 0 && status === "acknowledged" && (
+            {sectionRows.length > 0 && status === "acknowledged" && (
               <tr class="heading">
                 <td colSpan={5}>
                   <h2>In progress</h2>
                 </td>
               </tr>
             )}
-            {sectionLines.map((line) => {
-              const index = lines.indexOf(line);
+            {sectionRows.map((row) => {
+              const index = rows.indexOf(row);
               return (
                 <Row
-                  key={line.key}
-                  group={line.group}
-                  isGone={line.isGone ?? false}
+                  key={row.key}
+                  group={row.group}
+                  isGone={row.isGone ?? false}
                   index={index}
-                  showsNewPrograms={isDrawn && index < WITH_ARTIFACTS_MAX}
-                  onFocus={() => select(line.key)}
+                  showNewPrograms={isMounted && index < ARTIFACT_ROWS_MAX}
+                  onFocus={() => select(row.key)}
                 />
               );
             })}
@@ -240,9 +240,10 @@ function Table({ lines, queue }: { lines: Line[]; queue: QueueType }) {
   );
 }
 
-/** Says how many groups of a section the response has left out, and whose groups these mostly are. */
+/** Shows how many groups the response omitted from a section, and their top senders. */
 function OmittedGroups({ queue, status }: { queue: QueueType; status: (typeof SECTIONS)[number] }) {
-  const omitted = queue[status].groups - queue.groups.filter((group) => group.status === status).length;
+  const omitted =
+    queue[status].groups - queue.groups.filter((group) => group.status === status).length;
   if (omitted <= 0) return null;
 
   const senders = queue.omitted.map(({ sender, groups }) => `${sender.name} (${count(groups)})`);
@@ -251,9 +252,12 @@ function OmittedGroups({ queue, status }: { queue: QueueType; status: (typeof SE
       <td colSpan={5}>
         <p class="dim">
           {plural(omitted, "more group")}
-          {status === "open" && senders.length > 0 && `, most from ${visible(senders.join(", "))}`}.{" "}
+          {status === "open" &&
+            senders.length > 0 &&
+            `, mostly from ${sanitize(senders.join(", "))}`}
+          .{" "}
           <a href={href(link("/incidents", { q: param("q"), status, sort: "priority" }))}>
-            List all {status} incidents
+            View all {status} incidents
           </a>
         </p>
       </td>

@@ -1,2 +1,2 @@
-/** The interval at which each section of the overview loads its data again. */
+/** The polling interval for all Overview sections. */
 export const REFRESH_MS = 15_000;

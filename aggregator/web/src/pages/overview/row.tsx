@@ -1,32 +1,33 @@
-/** One incident group: an incident, or several whose origins differ only in the host. */
+/** A queue row for an incident group: one or more incidents whose origins differ only by host. */
 import { Fragment } from "preact";
 import { useState } from "preact/hooks";
-import { labelOf, priorityClass } from "../../api/alerts";
-import { may } from "../../api/session";
+import { priorityClass, shortRuleName } from "../../api/alerts";
+import { can } from "../../api/session";
 import type { IncidentGroup, QueueIncident } from "../../api/types";
 import { acknowledge, openDialog } from "../../components/decisions";
-import { subjectOfGroup } from "../../components/decisions/subject";
-import { age, count, plural, visible } from "../../format";
+import { subjectFromGroup } from "../../components/decisions/subject";
+import { age, count, plural, sanitize } from "../../format";
 import { href, incidentUrl, link, navigate } from "../../url";
-import { isRemarkable, useArtifacts } from "../incident/artifacts";
+import { isNotable, useArtifacts } from "../incident/artifacts";
 
 interface Props {
   group: IncidentGroup;
-  /** The group has left the queue, but still keeps its place. */
+  /** The group left this section of the queue, but its row is kept as a placeholder. */
   isGone: boolean;
   index: number;
-  showsNewPrograms: boolean;
+  showNewPrograms: boolean;
   onFocus: () => void;
 }
 
-/** The name of the group and the key Enter open its first incident, which is the most severe one. */
-export function Row({ group, isGone, index, showsNewPrograms, onFocus }: Props) {
+/** Clicking the name or pressing Enter opens the group's most severe incident. */
+export function Row({ group, isGone, index, showNewPrograms, onFocus }: Props) {
   const firstId = group.incidents[0]?.id ?? "";
   const priority = priorityClass(group.priority);
-  const activity = visible(group.activity);
+  const activity = sanitize(group.activity);
 
-  const undelivered = group.undelivered.length > 0 && `not delivered: ${group.undelivered.join(", ")}`;
-  const status = isGone ? "decided" : undelivered || visible(group.assignees.join(", ")) || "open";
+  const undelivered =
+    group.undelivered.length > 0 && `not delivered: ${group.undelivered.join(", ")}`;
+  const status = isGone ? "triaged" : undelivered || sanitize(group.assignees.join(", ")) || "open";
   const statusClass = undelivered ? "bad" : "quiet";
 
   return (
@@ -47,10 +48,10 @@ export function Row({ group, isGone, index, showsNewPrograms, onFocus }: Props) 
       <td class="what">
         <div>
           <a class="rule" href={href(incidentUrl(firstId))}>
-            {visible(group.name)}
+            {sanitize(group.name)}
           </a>
           {status !== "open" && <span class={`${statusClass} only-narrow`}>{status}</span>}
-          {showsNewPrograms && <NewPrograms id={firstId} findings={group.findings} />}
+          {showNewPrograms && <NewPrograms id={firstId} findings={group.findings} />}
           <span class="mono quiet" title={activity}>
             {activity}
           </span>
@@ -67,20 +68,20 @@ export function Row({ group, isGone, index, showsNewPrograms, onFocus }: Props) 
       </td>
       <td class="state only-wide">
         <span class={statusClass}>{status}</span>
-        {may("acknowledge") && !isGone && <Buttons group={group} />}
+        {can("acknowledge") && !isGone && <Buttons group={group} />}
       </td>
     </tr>
   );
 }
 
-/** The rules in the order of their first alerts. A rule that some incidents lack has a count. */
+/** Lists rules in the order they first fired, with a count if only some incidents matched. */
 function Rules({ group: { rules, rules_total, total } }: { group: IncidentGroup }) {
   return (
     <p class="quiet">
       {rules.map(({ name, incidents }, index) => (
         <Fragment key={name}>
           {index > 0 && " › "}
-          {visible(labelOf(name))}
+          {sanitize(shortRuleName(name))}
           {incidents < total && (
             <span class="part">{` (${count(incidents)} of ${count(total)})`}</span>
           )}
@@ -95,23 +96,23 @@ function Buttons({ group }: { group: IncidentGroup }) {
   return (
     <div>
       {group.status === "open" && (
-        <button type="button" class="main" onClick={() => acknowledge(subjectOfGroup(group))}>
+        <button type="button" class="main" onClick={() => acknowledge(subjectFromGroup(group))}>
           Acknowledge
         </button>
       )}
-      <button type="button" onClick={() => openDialog("resolve", subjectOfGroup(group))}>
+      <button type="button" onClick={() => openDialog("resolve", subjectFromGroup(group))}>
         Resolve…
       </button>
     </div>
   );
 }
 
-/** The incidents of a group that has several. */
+/** An expandable list of a group's incidents. */
 function Incidents({ group }: { group: IncidentGroup }) {
   // A group can have hundreds of incidents, so they are rendered only while the list is open.
   const [isOpen, setOpen] = useState(false);
 
-  const [differing, ...alsoDiffering] = group.incidents.filter(
+  const [outlier, ...otherOutliers] = group.incidents.filter(
     ({ additional_rules }) => additional_rules.length > 0,
   );
   const allIncidents = link("/incidents", {
@@ -124,31 +125,36 @@ function Incidents({ group }: { group: IncidentGroup }) {
     <details onToggle={(event) => setOpen(event.currentTarget.open)}>
       <summary>
         {plural(group.total, "incident")}, first {age(group.first_seen)} ago{" "}
-        {differing && (
+        {outlier && (
           <span class="warn">
-            {visible(differing.location)}{" "}
-            {alsoDiffering.length > 0 ? `and ${count(alsoDiffering.length)} more have` : "has"}{" "}
-            rules that others lack
+            {sanitize(outlier.location)}{" "}
+            {otherOutliers.length > 0 ? `and ${count(otherOutliers.length)} more have` : "has"}{" "}
+            additional rule matches
           </span>
         )}
       </summary>
       <ul>{isOpen && group.incidents.map((item) => <Item key={item.id} incident={item} />)}</ul>
       {group.total > group.incidents.length && (
         <p class="dim">
-          A decision about the group covers only these {count(group.incidents.length)}.{" "}
-          <a href={href(allIncidents)}>List all {count(group.total)}</a>
+          Group actions only apply to these {count(group.incidents.length)}.{" "}
+          <a href={href(allIncidents)}>View all {count(group.total)}</a>
         </p>
       )}
-      <div class="only-narrow">{may("acknowledge") && <Buttons group={group} />}</div>
+      <div class="only-narrow">{can("acknowledge") && <Buttons group={group} />}</div>
     </details>
   );
 }
 
-function Item({ incident: { id, location, last_seen, additional_rules } }: { incident: QueueIncident }) {
-  const additionalRules = additional_rules.map((rule) => visible(labelOf(rule))).join(", ");
+function Item({
+  incident: { id, location, last_seen, additional_rules },
+}: {
+  incident: QueueIncident;
+}) {
+  const additionalRules = additional_rules.map((rule) => sanitize(shortRuleName(rule))).join(", ");
   return (
     <li>
-      <a href={href(incidentUrl(id))}>{visible(location)}</a> <span class="dim">{age(last_seen)}</span>{" "}
+      <a href={href(incidentUrl(id))}>{sanitize(location)}</a>{" "}
+      <span class="dim">{age(last_seen)}</span>{" "}
       {additionalRules && <span class="warn">also {additionalRules}</span>}
     </li>
   );
@@ -156,10 +162,10 @@ function Item({ incident: { id, location, last_seen, additional_rules } }: { inc
 
 function NewPrograms({ id, findings }: { id: string; findings: number }) {
   const data = useArtifacts(id, findings, "program");
-  const found = data.value?.artifacts.filter(isRemarkable) ?? [];
-  return found.length > 0 ? (
+  const programs = data.value?.artifacts.filter(isNotable) ?? [];
+  return programs.length > 0 ? (
     <span class="warn">
-      new: {found.map(({ value }) => visible(value.replace(/.*\//, ""))).join(", ")}
+      new: {programs.map(({ value }) => sanitize(value.replace(/.*\//, ""))).join(", ")}
     </span>
   ) : null;
 }

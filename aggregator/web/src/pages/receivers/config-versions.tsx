@@ -1,8 +1,8 @@
-/** Lists who changed routes and receivers. The configuration is not shown: it can hold secrets. */
+/** Lists who changed routes and receivers. Omits the configuration, which may contain secrets. */
 import { useData } from "../../api/data";
 import type { ConfigVersions as Versions } from "../../api/types";
-import { Loaded } from "../../components/states";
-import { moment, visible } from "../../format";
+import { Loader } from "../../components/states";
+import { sanitize, shortTime } from "../../format";
 
 const SHOWN_MAX = 5;
 
@@ -11,20 +11,20 @@ export function ConfigVersions() {
   return (
     <section class="config-versions">
       <h2>
-        Configuration <span class="dim">changed with tiercelctl config</span>
+        Configuration <span class="dim">managed with tiercelctl config</span>
       </h2>
-      <Loaded data={versions} rows={2}>
+      <Loader data={versions} rows={2}>
         {({ versions: list }) => (
           <ul>
             {list.slice(0, SHOWN_MAX).map(({ version, at, author, changes }) => (
               <li key={version}>
-                <span class="dim">{moment(at)}</span> <b>{visible(author)}</b> version {version}
-                {changes && `: ${visible(changes)}`}
+                <span class="dim">{shortTime(at)}</span> <b>{sanitize(author)}</b> version {version}
+                {changes && `: ${sanitize(changes)}`}
               </li>
             ))}
           </ul>
         )}
-      </Loaded>
+      </Loader>
     </section>
   );
 }

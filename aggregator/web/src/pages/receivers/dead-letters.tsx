@@ -3,8 +3,8 @@ import { change } from "../../api/client";
 import { useData } from "../../api/data";
 import { missingPermission } from "../../api/session";
 import type { DeadLetter, DeadLetters as List } from "../../api/types";
-import { Loaded } from "../../components/states";
-import { count, moment, plural, visible } from "../../format";
+import { Loader } from "../../components/states";
+import { count, plural, sanitize, shortTime } from "../../format";
 import { href } from "../../url";
 
 const REFRESH_MS = 10_000;
@@ -25,7 +25,7 @@ export function DeadLetters() {
         Dead letters <span class="dim">no longer retried</span>
         {total > 1 && <Actions selection={{ all: true }} size={total} />}
       </h2>
-      <Loaded data={list}>
+      <Loader data={list}>
         {({ dead_letters }) =>
           total === 0 ? (
             <p class="quiet">No dead letters.</p>
@@ -50,7 +50,7 @@ export function DeadLetters() {
             </table>
           )
         }
-      </Loaded>
+      </Loader>
       {total > SHOWN_MAX && <p class="quiet">{count(total - SHOWN_MAX)} more not shown.</p>}
     </section>
   );
@@ -60,16 +60,16 @@ function Row({ letter: { id, receiver, reason, notification } }: { letter: DeadL
   return (
     <tr>
       <td class="quiet" title={notification?.at}>
-        {notification && moment(notification.at)}
+        {notification && shortTime(notification.at)}
       </td>
-      <td class="only-wide">{visible(receiver)}</td>
+      <td class="only-wide">{sanitize(receiver)}</td>
       <td>
         {notification ? (
-          visible(notification.summary)
+          sanitize(notification.summary)
         ) : (
           <a href={href(`/alerts/${id}`)}>Alert {id}</a>
         )}
-        <code>{visible(notification?.error ?? reason)}</code>
+        <code>{sanitize(notification?.error ?? reason)}</code>
       </td>
       <td class="num only-wide">{notification?.attempts}</td>
       <td class="num">
@@ -80,13 +80,13 @@ function Row({ letter: { id, receiver, reason, notification } }: { letter: DeadL
 }
 
 function Actions({ selection, size }: { selection: Selection; size: number }) {
-  const denied = missingPermission("manage_notifications");
+  const deniedReason = missingPermission("manage_notifications");
   const button = (label: string, onClick: () => void) => (
     <button
       type="button"
       class="link"
-      disabled={denied !== undefined}
-      title={denied}
+      disabled={deniedReason !== undefined}
+      title={deniedReason}
       onClick={onClick}
     >
       {"all" in selection ? `${label} all` : label}

@@ -1,12 +1,12 @@
-/** The page of receivers: whether their notifications arrive, the routes, and the dead letters. */
+/** The Receivers page: delivery health, routes and dead letters. */
 import { useState } from "preact/hooks";
 import { change } from "../../api/client";
 import { useData } from "../../api/data";
 import { missingPermission } from "../../api/session";
 import type { Notifications, Receiver, Receivers, ReceiverTest } from "../../api/types";
-import { Loaded } from "../../components/states";
-import { Strip } from "../../components/strip";
-import { age, count, moment, plural, visible } from "../../format";
+import { Sparkline } from "../../components/sparkline";
+import { Loader } from "../../components/states";
+import { age, count, plural, sanitize, shortTime } from "../../format";
 import { href, link, path } from "../../url";
 import { ConfigVersions } from "./config-versions";
 import { DeadLetters, resend } from "./dead-letters";
@@ -17,10 +17,7 @@ import "./receivers.css";
 
 const REFRESH_MS = 10_000;
 
-/**
- * The receivers, the routes and the dead letters. The details of a receiver are open if it fails,
- * or if the path of the URL names it.
- */
+/** A receiver's details are expanded if it's failing or named in the URL path. */
 export function ReceiversPage() {
   const receivers = useData<Receivers>("/v1/receivers", REFRESH_MS);
   const all = receivers.value?.receivers ?? [];
@@ -37,7 +34,7 @@ export function ReceiversPage() {
         </h1>
         <span class="dim">{`${count(all.reduce((sum, { pending }) => sum + pending, 0))} notifications pending`}</span>
       </div>
-      <Loaded data={receivers}>
+      <Loader data={receivers}>
         {({ receivers: list }) => (
           <table>
             <thead>
@@ -48,7 +45,7 @@ export function ReceiversPage() {
                 <th class="only-wide">Address</th>
                 <th class="num pending">Pending</th>
                 <th class="oldest only-wide">Oldest</th>
-                <th class="trend only-wide">Last 24 h</th>
+                <th class="trend only-wide">Last 24h</th>
                 <th class="num delivered only-wide">Delivered</th>
                 <th class="num latency only-wide">Latency p99</th>
                 <th class="only-wide">Last error</th>
@@ -68,7 +65,7 @@ export function ReceiversPage() {
             </tbody>
           </table>
         )}
-      </Loaded>
+      </Loader>
       <div class="columns">
         <div>
           <Routes />
@@ -82,60 +79,64 @@ export function ReceiversPage() {
 }
 
 /**
- * One receiver in the table, followed by rows for the result of a test and for its details. An
- * archive stores all alerts instead of getting notifications, so it has no trend and no test.
+ * A receiver row, followed by optional test result and details rows. Archives store every alert
+ * instead of receiving notifications, so they have no trend or test button.
  */
 function ReceiverRow({ receiver, isOpen }: { receiver: Receiver; isOpen: boolean }) {
-  const isBad = isFailing(receiver);
+  const isUnhealthy = isFailing(receiver);
   const isArchive = receiver.mode === "archive";
 
-  // The reason why the user may not send a test, or `undefined` if the user may.
-  const denied = missingPermission("manage_notifications");
+  const deniedReason = missingPermission("manage_notifications");
   const [test, setTest] = useState<ReceiverTest | "running" | null>(null);
 
-  const send = async () => {
+  const sendTest = async () => {
     setTest("running");
     setTest(
-      await change<ReceiverTest>("test the receiver", "POST", `${pathOf(receiver)}/test`, {}),
+      await change<ReceiverTest>("test the receiver", "POST", `${receiverPath(receiver)}/test`, {}),
     );
   };
 
   return (
     <>
       <tr data-open={isOpen || test !== null}>
-        <td class={isBad ? "bad" : "good"}>{isBad ? `✕ ${receiver.health?.state}` : "✓ OK"}</td>
+        <td class={isUnhealthy ? "bad" : "good"}>
+          {isUnhealthy ? `✕ ${receiver.health?.state}` : "✓ OK"}
+        </td>
         <td>
           <a class="name" href={href(link(`/receivers/${receiver.name}`, {}))}>
-            {visible(receiver.name)}
+            {sanitize(receiver.name)}
           </a>
         </td>
         <td class="quiet only-wide">{receiver.kind}</td>
         <td class="quiet only-wide" title={receiver.target}>
-          {visible(receiver.target)}
+          {sanitize(receiver.target)}
         </td>
         <td class="num">{count(receiver.pending + receiver.sending)}</td>
         <td class="quiet only-wide">{receiver.oldest_at && age(receiver.oldest_at)}</td>
-        <td class="only-wide">{!isArchive && <Strip values={receiver.trend} />}</td>
+        <td class="only-wide">{!isArchive && <Sparkline values={receiver.trend} />}</td>
         <td
           class="num only-wide"
-          title={isArchive ? "Since the archive was added" : "In the last 24 h"}
+          title={isArchive ? "Since the archive was added" : "In the last 24 hours"}
         >
           {count(isArchive ? receiver.archived : receiver.delivered)}
         </td>
         <td class="num quiet only-wide">
-          {receiver.latency_p99_ms !== null && `${(receiver.latency_p99_ms / 1000).toFixed(2)} s`}
+          {receiver.latency_p99_ms !== null && `${(receiver.latency_p99_ms / 1000).toFixed(2)}s`}
         </td>
-        <td class={`mono only-wide ${isBad ? "bad" : "dim"}`} title={receiver.last_error ?? ""}>
-          {receiver.last_error && visible(receiver.last_error)}
+        <td
+          class={`mono only-wide ${isUnhealthy ? "bad" : "dim"}`}
+          title={receiver.last_error ?? ""}
+        >
+          {receiver.last_error && sanitize(receiver.last_error)}
         </td>
         <td class="num">
           {!isArchive && (
             <button
               type="button"
               class="link"
-              disabled={denied !== undefined || test === "running"}
-              title={denied ?? "Send a test notification"}
-              onClick={send}
+              disabled={deniedReason !== undefined || test === "running"}
+              title={deniedReason ?? "Send a test notification"}
+              onClick={sendTest}
             >
               Test
             </button>
@@ -162,7 +163,7 @@ function ReceiverRow({ receiver, isOpen }: { receiver: Receiver; isOpen: boolean
   );
 }
 
-const pathOf = ({ name }: Receiver) => `/v1/receivers/${encodeURIComponent(name)}`;
+const receiverPath = ({ name }: Receiver) => `/v1/receivers/${encodeURIComponent(name)}`;
 
 function TestResult({ test }: { test: ReceiverTest | "running" }) {
   if (test === "running") return <span class="quiet">Sending a test notification…</span>;
@@ -170,22 +171,22 @@ function TestResult({ test }: { test: ReceiverTest | "running" }) {
   if (!delivered) {
     return (
       <>
-        <b class="bad">Test failed</b> after {count(duration_ms)} ms on {visible(member)}:{" "}
-        <code>{visible(error ?? "")}</code>
+        <b class="bad">Test failed</b> after {count(duration_ms)} ms on {sanitize(member)}:{" "}
+        <code>{sanitize(error ?? "")}</code>
       </>
     );
   }
   return (
     <>
-      <b class="good">Test delivered</b> by {visible(member)} in {count(duration_ms)} ms
-      {reference && ` as ${visible(reference)}`}
+      <b class="good">Test delivered</b> by {sanitize(member)} in {count(duration_ms)} ms
+      {reference && ` as ${sanitize(reference)}`}
     </>
   );
 }
 
 /**
- * The attempts that the connected member has made for a receiver, its last error, and its first five
- * pending notifications. `denied` says why the user may not retry them, if that is so.
+ * Shows the connected member's delivery attempts for a receiver, along with the last error and the
+ * first five pending notifications.
  */
 function ReceiverDetails({ receiver }: { receiver: Receiver }) {
   const pending = useData<Notifications>(
@@ -193,23 +194,23 @@ function ReceiverDetails({ receiver }: { receiver: Receiver }) {
     REFRESH_MS,
   );
   const { local_attempts, last_error, last_error_at } = receiver;
-  const denied = missingPermission("manage_notifications");
+  const deniedReason = missingPermission("manage_notifications");
 
   return (
     <div class="details">
       <dl class="facts">
         <dt>Delivered by this member</dt>
         <dd>{count(local_attempts.delivered)}</dd>
-        <dt>Attempts to be retried</dt>
+        <dt>Retryable failures</dt>
         <dd>{count(local_attempts.retryable)}</dd>
-        <dt>Rejected attempts</dt>
+        <dt>Permanent failures</dt>
         <dd>{count(local_attempts.permanent)}</dd>
       </dl>
       <div class="pending">
         {last_error && (
           <p>
-            <span class="dim">{last_error_at && moment(last_error_at)}</span>{" "}
-            <code>{visible(last_error)}</code>
+            <span class="dim">{last_error_at && shortTime(last_error_at)}</span>{" "}
+            <code>{sanitize(last_error)}</code>
           </p>
         )}
         {pending.value?.notifications
@@ -217,21 +218,20 @@ function ReceiverDetails({ receiver }: { receiver: Receiver }) {
           .slice(0, 5)
           .map((notification) => (
             <p key={notification.id}>
-              {visible(notification.summary)}{" "}
-              <span class="dim">{`${plural(notification.attempts, "attempt")}, next ${moment(notification.at)}`}</span>
+              {sanitize(notification.summary)}{" "}
+              <span class="dim">{`${plural(notification.attempts, "attempt")}, next ${shortTime(notification.at)}`}</span>
             </p>
           ))}
         {isFailing(receiver) && (
           <>
             <p class="quiet">
-              Pending notifications are retried until they are 24 h old, then they move to the dead
-              letters.
+              Pending notifications are retried for up to 24 hours, then become dead letters.
             </p>
             <button
               type="button"
               class="main"
-              disabled={denied !== undefined}
-              title={denied}
+              disabled={deniedReason !== undefined}
+              title={deniedReason}
               onClick={() => resend({ receiver: receiver.name })}
             >
               Retry now and resend dead letters

@@ -1,20 +1,18 @@
-/** Tests the current routes with an alert of the history. */
+/** Tests the current routes against a stored alert. */
 import { useState } from "preact/hooks";
 import { query } from "../../api/client";
 import { useData } from "../../api/data";
 import type { MatchedRoute, RouteTest as Result } from "../../api/types";
-import { Loaded } from "../../components/states";
-import { duration, moment, title, visible } from "../../format";
+import { Loader } from "../../components/states";
+import { duration, sanitize, shortTime, title } from "../../format";
 import { routeName } from "./routes";
 
-/** Returns the ID from a link to an alert. An ID without a link is returned as it is. */
-function alertIdOf(text: string): string {
+/** Extracts the ID from an alert link. A bare ID is returned unchanged. */
+function parseAlertId(text: string): string {
   return text.replace(/^.*(\/alerts\/|[?&]open=)/, "").replace(/[&#].*/, "");
 }
 
-/**
- * Asks for a stored alert, and shows its outcome and its routes under the current configuration.
- */
+/** Prompts for an alert and shows its outcome and routes under the current configuration. */
 export function RouteTest() {
   const [id, setId] = useState("");
   const result = useData<Result>(id ? query("/v1/routes/test", { alert: id }) : null);
@@ -22,30 +20,25 @@ export function RouteTest() {
   return (
     <section>
       <h2>
-        Test routing <span class="dim">which receivers an alert would reach now</span>
+        Test routing <span class="dim">see which receivers an alert would reach now</span>
       </h2>
       <form
         class="route-test"
         onSubmit={(event) => {
           event.preventDefault();
           const text = String(new FormData(event.currentTarget).get("id")).trim();
-          setId(alertIdOf(text));
+          setId(parseAlertId(text));
         }}
       >
-        <input
-          name="id"
-          aria-label="ID or link of an alert"
-          placeholder="ID or link of an alert"
-          required
-        />
+        <input name="id" aria-label="Alert ID or link" placeholder="Alert ID or link" required />
         <button type="submit">Test</button>
       </form>
       {id && (
-        <Loaded data={result}>
+        <Loader data={result}>
           {(value) => (
             <>
               <p>
-                <b>{title(value.outcome)}</b>: {visible(value.rule)} on {visible(value.resource)}
+                <b>{title(value.outcome)}</b>: {sanitize(value.rule)} on {sanitize(value.resource)}
               </p>
               <ul class="routes">
                 {value.routes.map((route) => (
@@ -54,7 +47,7 @@ export function RouteTest() {
               </ul>
             </>
           )}
-        </Loaded>
+        </Loader>
       )}
     </section>
   );
@@ -65,12 +58,12 @@ function RouteRow({ route: { path, receiver, group, notified_at } }: { route: Ma
   return (
     <li>
       <code>{routeName(path)}</code>
-      <b>{visible(receiver)}</b>
+      <b>{sanitize(receiver)}</b>
       <span class="quiet">
         {group
-          ? `grouped by ${visible(labels.join(", "))}; group_wait ${duration(group.wait_ms)}`
+          ? `grouped by ${sanitize(labels.join(", "))}; group_wait ${duration(group.wait_ms)}`
           : "no grouping, sent immediately"}
-        {notified_at && `; next notification ${moment(notified_at)}`}
+        {notified_at && `; next notification ${shortTime(notified_at)}`}
       </span>
     </li>
   );

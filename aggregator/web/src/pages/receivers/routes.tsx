@@ -1,12 +1,12 @@
-/** The routes in the order of evaluation, with the alerts that each one selects. */
+/** The routes in evaluation order. */
 import { useData } from "../../api/data";
 import type { Routes as RoutesType } from "../../api/types";
-import { Loaded } from "../../components/states";
-import { count, plural, visible } from "../../format";
+import { Loader } from "../../components/states";
+import { count, plural, sanitize } from "../../format";
 
 /**
- * Lists the routes, each with the number of recent alerts that it matches. If the counts are not
- * `complete`, they cover only the latest alerts instead of 24 h.
+ * Lists each route with the number of recent alerts it matches. If `complete` is false, the counts
+ * cover only the latest alerts instead of the full 24 hours.
  */
 export function Routes() {
   const routes = useData<RoutesType>("/v1/routes");
@@ -16,20 +16,22 @@ export function Routes() {
       <h2>
         Routes{" "}
         <span class="dim">
-          {complete ? "alerts in the last 24 h" : `of the latest ${plural(alerts, "alert")}`}
+          {complete
+            ? "alerts in the last 24 hours"
+            : `based on the latest ${plural(alerts, "alert")}`}
         </span>
       </h2>
-      <Loaded data={routes}>
+      <Loader data={routes}>
         {({ routes: all }) => (
           <ul class="routes all">
             {all.map((route) => (
               <li key={route.receiver + route.path.join()}>
                 <code>{routeName(route.path)}</code>
-                <b>{visible(route.receiver)}</b>
+                <b>{sanitize(route.receiver)}</b>
                 <span class="num">{count(route.alerts)}</span>
                 <span class="quiet">
                   {route.group_by
-                    ? `grouped by ${visible(route.group_by.join(", ")) || "nothing"}`
+                    ? `grouped by ${sanitize(route.group_by.join(", ")) || "nothing"}`
                     : "sent immediately"}
                   {route.continue && "; continue"}
                 </span>
@@ -37,11 +39,11 @@ export function Routes() {
             ))}
           </ul>
         )}
-      </Loaded>
+      </Loader>
     </section>
   );
 }
 
 export function routeName(path: string[]): string {
-  return path.filter(Boolean).map(visible).join(" → ") || "default route";
+  return path.filter(Boolean).map(sanitize).join(" → ") || "default route";
 }

@@ -1,17 +1,17 @@
-/** Rule bundles: the progress of their rollouts, what each one has changed, and its rollback. */
+/** Rule bundles: rollout progress, diffs and rollback. */
 import { useState } from "preact/hooks";
 import { change } from "../../api/client";
 import { useData } from "../../api/data";
-import { may, missingPermission } from "../../api/session";
+import { can, missingPermission } from "../../api/session";
 import type { RuleBundle, RuleBundleDiff } from "../../api/types";
 import { Dialog } from "../../components/dialog";
-import { Loaded } from "../../components/states";
-import { count, moment, plural, visible } from "../../format";
+import { Loader } from "../../components/states";
+import { count, plural, sanitize, shortTime } from "../../format";
 import { href, link } from "../../url";
 
-/** The table lists this many of the newest bundles, and older bundles only while they are in use. */
-const LATEST = 3;
-/** The most lines of a diff that are shown. The first bundle of a pool adds thousands of lines. */
+/** The number of recent bundles to list by default. Older bundles are listed only while in use. */
+const RECENT_MAX = 3;
+/** The maximum number of diff lines to show. A pool's first bundle adds thousands. */
 const LINES_MAX = 2_000;
 const STATE_CLASSES: Record<string, string> = {
   active: "good",
@@ -22,7 +22,7 @@ const LINE_CLASSES: Record<string, string> = { "+": "good", "-": "bad", "@": "di
 
 export const isInUse = ({ state }: RuleBundle) => state !== "superseded" && state !== "rolled_back";
 
-/** Lists the latest rule bundles and those in use, or on request all. The newest comes first. */
+/** Lists recent and in-use rule bundles, newest first, with a button to show all. */
 export function BundleTable({
   bundles,
   selected,
@@ -30,15 +30,17 @@ export function BundleTable({
   bundles: RuleBundle[];
   selected: RuleBundle | undefined;
 }) {
-  const [showsAll, showAll] = useState(false);
-  const shown = bundles.filter((bundle, index) => showsAll || index < LATEST || isInUse(bundle));
+  const [isExpanded, setExpanded] = useState(false);
+  const shown = bundles.filter(
+    (bundle, index) => isExpanded || index < RECENT_MAX || isInUse(bundle),
+  );
 
   return (
     <section class="bundles">
       <h2>
-        Bundles <span class="dim">changed with tiercelctl rules push</span>{" "}
+        Bundles <span class="dim">managed with tiercelctl rules push</span>{" "}
         {shown.length < bundles.length && (
-          <button type="button" class="link" onClick={() => showAll(true)}>
+          <button type="button" class="link" onClick={() => setExpanded(true)}>
             Show all {bundles.length}
           </button>
         )}
@@ -62,12 +64,12 @@ export function BundleTable({
                   Version {bundle.version}
                 </a>
               </td>
-              <td>{visible(bundle.selector || "default")}</td>
+              <td>{sanitize(bundle.selector || "default")}</td>
               <td class={STATE_CLASSES[bundle.state] ?? "warn"}>{bundle.state}</td>
               <td class={bundle.agents > 0 ? "num" : "num dim"}>{count(bundle.agents)}</td>
-              <td class="quiet only-wide">{moment(bundle.at)}</td>
+              <td class="quiet only-wide">{shortTime(bundle.at)}</td>
               <td class={`only-wide ${bundle.message ? "warn" : "dim"}`}>
-                {visible(bundle.message || bundle.comment)}
+                {sanitize(bundle.message || bundle.comment)}
               </td>
             </tr>
           ))}
@@ -77,11 +79,7 @@ export function BundleTable({
   );
 }
 
-/**
- * One version of the rule bundle, and its changes. `selector` chooses the nodes that get it (its
- * pool), and `canary` those that try it first. `failures` has the reason for each agent on which it
- * failed.
- */
+/** Shows a bundle's rollout status, per-agent failures and diff. */
 export function BundleDetails({ bundle }: { bundle: RuleBundle }) {
   const { version, state, message, author, at, comment, selector, canary, failures } = bundle;
   const diff = useData<RuleBundleDiff>(`/v1/rule-bundles/${version}/diff`);
@@ -91,19 +89,19 @@ export function BundleDetails({ bundle }: { bundle: RuleBundle }) {
       <section>
         <h2 class="title">Version {version}</h2>
         <p class="quiet">
-          Pushed by {visible(author)}, {moment(at)}
-          {comment && `: ${visible(comment)}`}
+          Pushed by {sanitize(author)}, {shortTime(at)}
+          {comment && `: ${sanitize(comment)}`}
           <br />
-          Pool: {visible(selector || "default")}. Canary nodes: {visible(canary || "none")}.
+          Pool: {sanitize(selector || "default")}. Canary nodes: {sanitize(canary || "none")}.
         </p>
         <p>
-          <b class={STATE_CLASSES[state] ?? "warn"}>{state}</b> {visible(message)}
+          <b class={STATE_CLASSES[state] ?? "warn"}>{state}</b> {sanitize(message)}
         </p>
         {isInUse(bundle) && (
           <>
             {Object.entries(failures).map(([agent, reason]) => (
               <p key={agent} class="bad">
-                {visible(`${agent}: ${reason}`)}
+                {sanitize(`${agent}: ${reason}`)}
               </p>
             ))}
             <Rollback bundle={bundle} />
@@ -111,15 +109,15 @@ export function BundleDetails({ bundle }: { bundle: RuleBundle }) {
         )}
       </section>
       <section>
-        <Loaded data={diff}>{(value) => <Diff {...value} />}</Loaded>
+        <Loader data={diff}>{(value) => <Diff {...value} />}</Loader>
       </section>
     </>
   );
 }
 
-/** A button that rolls back a rule bundle after a confirmation. `agents` is how many use it. */
+/** A button that rolls back a rule bundle after confirmation. */
 function Rollback({ bundle: { version, agents } }: { bundle: RuleBundle }) {
-  const [isOpen, open] = useState(false);
+  const [isOpen, setOpen] = useState(false);
 
   const rollBack = async () => {
     await change(
@@ -128,34 +126,34 @@ function Rollback({ bundle: { version, agents } }: { bundle: RuleBundle }) {
       `/v1/rule-bundles/${version}/rollback`,
       {},
     );
-    open(false);
+    setOpen(false);
   };
 
   return (
     <div class="rollback">
       <button
         type="button"
-        disabled={!may("manage_rules")}
+        disabled={!can("manage_rules")}
         title={missingPermission("manage_rules")}
-        onClick={() => open(true)}
+        onClick={() => setOpen(true)}
       >
         Roll back
       </button>
       {isOpen && (
         <Dialog
           title={`Roll back version ${version}?`}
-          onClose={() => open(false)}
+          onClose={() => setOpen(false)}
           onSubmit={rollBack}
         >
           <p>
-            {plural(agents, "agent")} will use the previous rules. To use these rules again, push
-            them again.
+            {plural(agents, "agent")} will revert to the previous rules. To restore this version,
+            push it again.
           </p>
           <div class="buttons">
             <button type="submit" class="main">
               Roll back
             </button>
-            <button type="button" onClick={() => open(false)}>
+            <button type="button" onClick={() => setOpen(false)}>
               Cancel
             </button>
           </div>
@@ -165,9 +163,9 @@ function Rollback({ bundle: { version, agents } }: { bundle: RuleBundle }) {
   );
 }
 
-/** Shows a unified diff of rule files. The first character of a line decides its colour. */
+/** Renders a colored unified diff of the rule files. */
 function Diff({ version, previous, diff }: RuleBundleDiff) {
-  // The `---` and `+++` lines of a file have the same name, so only the `+++` line is kept.
+  // A file's `---` and `+++` lines have the same name, so keep only the `+++` line.
   const lines = diff.split("\n").filter((line) => line && !line.startsWith("--- "));
 
   return (
@@ -176,18 +174,18 @@ function Diff({ version, previous, diff }: RuleBundleDiff) {
       <pre class="diff">
         {lines.slice(0, LINES_MAX).map((line, index) =>
           line.startsWith("+++ ") ? (
-            <b key={index}>{visible(line.slice("+++ ".length))}</b>
+            <b key={index}>{sanitize(line.slice("+++ ".length))}</b>
           ) : (
             <span key={index} class={LINE_CLASSES[line.charAt(0)]}>
-              {visible(line)}
+              {sanitize(line)}
             </span>
           ),
         )}
       </pre>
-      {lines.length === 0 && <p class="dim">The files are the same.</p>}
+      {lines.length === 0 && <p class="dim">No changes.</p>}
       {lines.length > LINES_MAX && (
         <p class="dim">
-          <code>tiercelctl rules diff {version}</code> shows all lines.
+          Run <code>tiercelctl rules diff {version}</code> to see the full diff.
         </p>
       )}
     </>

@@ -1,19 +1,21 @@
-/** One rule: the condition and the description. The page never changes rules, which are files. */
+/**
+ * A rule's condition and description. This view is read-only because rules are managed as files.
+ */
 import { useState } from "preact/hooks";
 import { priorityClass } from "../../api/alerts";
 import { query } from "../../api/client";
 import { useData } from "../../api/data";
 import type { Facets, RuleDefinition, RuleDetails as RuleDetailsType } from "../../api/types";
 import { RuleText } from "../../components/rule-text";
-import { Loaded } from "../../components/states";
+import { Loader } from "../../components/states";
 import { equals, tokenize } from "../../condition";
-import { plural, title, visible } from "../../format";
+import { plural, sanitize, title } from "../../format";
 import { href, link } from "../../url";
 
 export function RuleDetails({ name }: { name: string }) {
   const rule = useData<RuleDetailsType>(`/v1/rules/${encodeURIComponent(name)}`);
   return (
-    <Loaded data={rule}>
+    <Loader data={rule}>
       {(value) => (
         <>
           {value.definitions.map((definition, index) => (
@@ -26,7 +28,7 @@ export function RuleDetails({ name }: { name: string }) {
           ))}
         </>
       )}
-    </Loaded>
+    </Loader>
   );
 }
 
@@ -37,28 +39,28 @@ interface Props {
 }
 
 /**
- * One definition of a rule. A rule has several if agents have different versions of it. The name,
- * the recent alerts and the description are shown only with the first one.
+ * A rule has multiple definitions if agents run different versions of it. Only the first definition
+ * shows the name, recent alerts and description.
  */
 function Definition({ rule, definition, isFirst }: Props) {
   const { priority, tags, file, line, agents, agents_total, description } = definition;
-  const [isExpanded, expand] = useState(false);
+  const [isExpanded, setExpanded] = useState(false);
 
   return (
     <>
       <section class={priorityClass(priority)}>
-        {isFirst && <h2 class="title">{visible(rule.name)}</h2>}
+        {isFirst && <h2 class="title">{sanitize(rule.name)}</h2>}
         <p class="quiet">
           <span class="priority">{title(priority.toLowerCase())}</span>
-          {tags.length > 0 && `, ${visible(tags.join(", "))}`}. On{" "}
+          {tags.length > 0 && `, ${sanitize(tags.join(", "))}`}. On{" "}
           <span title={agents.join(", ")}>
-            {agents_total <= 3 ? agents.map(visible).join(", ") : plural(agents_total, "agent")}
+            {agents_total <= 3 ? agents.map(sanitize).join(", ") : plural(agents_total, "agent")}
           </span>
           .
           <br />
-          {visible(file)}:{line}
+          {sanitize(file)}:{line}
         </p>
-        {isFirst && <LastWeek rule={rule.name} />}
+        {isFirst && <RecentAlerts rule={rule.name} />}
       </section>
       <section>
         <h2>
@@ -67,9 +69,9 @@ function Definition({ rule, definition, isFirst }: Props) {
             type="button"
             class="link"
             aria-pressed={isExpanded}
-            onClick={() => expand(!isExpanded)}
+            onClick={() => setExpanded(!isExpanded)}
           >
-            {isExpanded ? "As written" : "Expand macros"}
+            {isExpanded ? "Collapse macros" : "Expand macros"}
           </button>
         </h2>
         <Condition
@@ -89,31 +91,30 @@ function Definition({ rule, definition, isFirst }: Props) {
   );
 }
 
-function LastWeek({ rule }: { rule: string }) {
+function RecentAlerts({ rule }: { rule: string }) {
   const q = equals("rule", rule);
-  const counted = useData<Facets>(
+  const facets = useData<Facets>(
     query("/v1/facets", { condition: q, since: "7days", field: "rule" }),
   ).value;
-  if (!counted) return null;
+  if (!facets) return null;
   return (
     <p>
       <a href={href(link("/alerts", { q, by: "alert", since: "7days" }))}>
-        {plural(counted.alerts, "alert")}
+        {plural(facets.alerts, "alert")}
       </a>{" "}
       in the last week
     </p>
   );
 }
 
-/** Highlights the syntax of a condition. The name of a macro has its definition as a tooltip. */
+/** A syntax-highlighted condition. Hovering over a macro shows its definition. */
 function Condition({ text, definition }: { text: string; definition: RuleDefinition }) {
   const macros = new Map(definition.macros.map(({ name, condition }) => [name, condition]));
 
-  // White space is collapsed, so a condition becomes one line. A correlation has several steps,
-  // each beginning with "step N by", and each of them keeps its own line.
+  // Collapse whitespace, but keep each correlation step ("step N by") on its own line.
   const lines = text
     .split(/\n(?=step \d by )/)
-    .map((line) => visible(line.trim().replace(/\s+/g, " ")));
+    .map((line) => sanitize(line.trim().replace(/\s+/g, " ")));
 
   return (
     <pre class="rule-condition">
@@ -121,7 +122,7 @@ function Condition({ text, definition }: { text: string; definition: RuleDefinit
         const macro = macros.get(token.text);
         if (macro !== undefined) {
           return (
-            <abbr key={token.from} title={visible(macro)}>
+            <abbr key={token.from} title={sanitize(macro)}>
               {token.text}
             </abbr>
           );

@@ -1,10 +1,10 @@
-/** The page of rules. Rules that need review come first, because they cause many wrong alerts. */
+/** The Rules page. Rules that need review are listed first because they're a source of noise. */
 import { priorityClass } from "../../api/alerts";
 import { useData } from "../../api/data";
 import { VERDICTS } from "../../api/incidents";
 import type { Classification, Rule, RuleBundles, Rules } from "../../api/types";
-import { Loaded, Message, Notice } from "../../components/states";
-import { count, moment, plural, visible } from "../../format";
+import { Loader, Message, Notice } from "../../components/states";
+import { count, plural, sanitize, shortTime } from "../../format";
 import { href, link, param, path, replaceParams } from "../../url";
 import { BundleDetails, BundleTable, isInUse } from "./bundles";
 import { RuleDetails } from "./details";
@@ -13,10 +13,7 @@ import "./rules.css";
 const REFRESH_MS = 60_000;
 const BUNDLES_REFRESH_MS = 5_000;
 
-/**
- * The bundles and rules. The side panel shows the bundle in the URL's parameter
- * `bundle`, or else the rule in its path.
- */
+/** The side panel shows the bundle in the `bundle` parameter, or else the rule in the URL path. */
 export function RulesPage() {
   const rules = useData<Rules>("/v1/rules", REFRESH_MS);
   const bundles =
@@ -34,9 +31,9 @@ export function RulesPage() {
     <div class={selected || bundle ? "split rules" : "rules"}>
       <main>
         {bundles.length > 0 && <BundleTable bundles={bundles} selected={bundle} />}
-        <Loaded data={rules} rows={12}>
+        <Loader data={rules} rows={12}>
           {(value) => <RuleTable rules={value} selected={selected} mayDiffer={mayDiffer} />}
-        </Loaded>
+        </Loader>
       </main>
       {(selected || bundle) && (
         <aside class="side">
@@ -53,19 +50,19 @@ export function RulesPage() {
 
 interface Row {
   rule: Rule;
-  /** Why the rule needs review. */
+  /** Why the rule needs review, or "" if it doesn't. */
   note: string;
   /** How the rule differs between agents, or "" if all agents have the same rule. */
   difference: string;
 }
 
-function differenceOf(rule: Rule, agents: number): string {
+function describeDifference(rule: Rule, agents: number): string {
   if (rule.definitions > 1) return `${rule.definitions} different definitions`;
   return rule.agents < agents ? `missing on ${plural(agents - rule.agents, "agent")}` : "";
 }
 
-/** How the incidents with a rule were resolved shows whether the rule needs a review. */
-function noteOf({ verdicts }: Rule): string {
+/** Flags a rule for review if most of its incidents were resolved as expected or false positive. */
+function reviewNote({ verdicts }: Rule): string {
   const harmless = verdicts.benign + verdicts.false_positive;
   return harmless > verdicts.true_positive ? "mostly expected or false positive" : "";
 }
@@ -75,7 +72,7 @@ function headline(rules: number, toReview: number): string {
   return rules > 0 ? plural(rules, "rule") : "Rules";
 }
 
-/** Lists the rules that match the search. Rules with a note need a review and come first. */
+/** Lists the rules that match the search, starting with those that need review. */
 function RuleTable({
   rules,
   selected,
@@ -83,23 +80,22 @@ function RuleTable({
 }: {
   rules: Rules;
   selected: string;
-  /** Whether pools or canary nodes have their own rules, so that differences need no review. */
+  /** Whether differences are expected because pools or canary nodes have their own rules. */
   mayDiffer: boolean;
 }) {
   const search = param("q").toLowerCase();
   const rows = rules.rules
     .filter(({ name, tags }) => `${name} ${tags.join(" ")}`.toLowerCase().includes(search))
     .map((rule): Row => {
-      // A note says that the rule differs between agents, or comments on its verdicts.
-      const difference = differenceOf(rule, rules.agents);
+      const difference = describeDifference(rule, rules.agents);
       return {
         rule,
         difference,
-        note: (!mayDiffer && difference) || noteOf(rule),
+        note: (!mayDiffer && difference) || reviewNote(rule),
       };
     });
 
-  const review = rows.filter(({ note }) => note);
+  const toReview = rows.filter(({ note }) => note);
   const others = rows.filter(({ note }) => !note);
   const groups: [string, Row[]][] = [
     ["Rules with alerts", others.filter(({ rule }) => rule.alerts > 0)],
@@ -112,7 +108,7 @@ function RuleTable({
   return (
     <>
       <div class="page-head">
-        <h1>{headline(rows.length, review.length)}</h1>
+        <h1>{headline(rows.length, toReview.length)}</h1>
         <span class="legend">
           <span class="true-positive">attack</span>
           <span class="benign">expected</span>
@@ -131,8 +127,8 @@ function RuleTable({
       {!rules.complete && (
         <Notice kind="notice">
           <p>
-            Some agents have not sent their rules yet. An agent sends them shortly after it has
-            connected.
+            Some agents haven't reported their rules yet. Agents report them shortly after
+            connecting.
           </p>
         </Notice>
       )}
@@ -140,8 +136,8 @@ function RuleTable({
         <Message title="No rules">
           <p>
             {search
-              ? "No rule has this name or tag."
-              : "Agents send their rules shortly after they have connected. Falco does not send its rules."}
+              ? "No rules match this name or tag."
+              : "Agents report their rules shortly after connecting. Falco doesn't report its rules."}
           </p>
         </Message>
       )}
@@ -160,17 +156,17 @@ function RuleTable({
             </tr>
           </thead>
           <tbody>
-            {review.map(render)}
-            {groups.map(([name, members]) => (
+            {toReview.map(render)}
+            {groups.map(([name, groupRows]) => (
               <>
-                {members.length > 0 && (
+                {groupRows.length > 0 && (
                   <tr class="group">
                     <td colSpan={6}>
-                      <b>{name}</b> <span class="dim">{members.length}, by priority</span>
+                      <b>{name}</b> <span class="dim">{groupRows.length}, by priority</span>
                     </td>
                   </tr>
                 )}
-                {members.map(render)}
+                {groupRows.map(render)}
               </>
             ))}
           </tbody>
@@ -180,11 +176,6 @@ function RuleTable({
   );
 }
 
-/**
- * One rule in the table. `note` says why it needs a review, and `difference` how it differs
- * between agents; both may be empty. The first cell draws the priority, whose name only screen
- * readers get (class `vh`).
- */
 function RuleRow({
   row: { rule, note, difference },
   isSelected,
@@ -199,10 +190,12 @@ function RuleRow({
         <span class="vh">{priority}</span>
       </td>
       <td class="rule">
-        <a href={href(link(`/rules/${encodeURIComponent(rule.name)}`, {}))}>{visible(rule.name)}</a>
+        <a href={href(link(`/rules/${encodeURIComponent(rule.name)}`, {}))}>
+          {sanitize(rule.name)}
+        </a>
       </td>
       <td class={rule.alerts > 0 ? "num" : "num dim"}>{count(rule.alerts)}</td>
-      <td class="quiet only-wide">{rule.last_alert_at && moment(rule.last_alert_at)}</td>
+      <td class="quiet only-wide">{rule.last_alert_at && shortTime(rule.last_alert_at)}</td>
       <td class="only-wide">
         <Verdicts verdicts={rule.verdicts} />
       </td>
@@ -217,7 +210,7 @@ function RuleRow({
   );
 }
 
-/** The shares of the verdicts on the resolved incidents with a rule, as one bar. */
+/** A stacked bar of the verdicts on a rule's resolved incidents. */
 function Verdicts({ verdicts }: Pick<Rule, "verdicts">) {
   const kinds = Object.keys(VERDICTS) as Classification[];
   if (kinds.every((kind) => verdicts[kind] === 0)) return null;

@@ -1,56 +1,59 @@
-/** When a silence starts and ends, and whether it recurs. */
+/** A silence's schedule: start time, end time and recurrence. */
 import { useLayoutEffect, useRef } from "preact/hooks";
-import { isEndless, NO_END } from "../../api/silences";
+import { isIndefinite, NO_END } from "../../api/silences";
 import { fromInputTime, toInputTime, zoneName } from "../../format";
 import { param, replaceParams } from "../../url";
 
 const HOUR = 3_600_000;
 const DURATIONS: [string, number][] = [
-  ["30 min", HOUR / 2],
-  ["2 h", 2 * HOUR],
-  ["8 h", 8 * HOUR],
+  ["30m", HOUR / 2],
+  ["2h", 2 * HOUR],
+  ["8h", 8 * HOUR],
   ["1 day", 24 * HOUR],
   ["7 days", 168 * HOUR],
 ];
 
-const chosenLength = () => Number(param("duration")) || 2 * HOUR;
+const selectedDuration = () => Number(param("duration")) || 2 * HOUR;
 
-const chosenStart = () => Date.parse(param("start")) || Date.now();
+const selectedStart = () => Date.parse(param("start")) || Date.now();
 
-/** A recurring silence without a chosen end lasts this long, so that it is not forgotten for ever. */
-const RECURRING_MS = 90 * 24 * HOUR;
+/** The default lifetime of a recurring silence, so that a forgotten one eventually expires. */
+const RECURRING_TTL_MS = 90 * 24 * HOUR;
 
 /**
- * Returns the end of the silence. It includes the milliseconds of the clock, so it is nearly
- * unique. After a failed request, the form looks for a silence with this end.
+ * Returns the silence's end time. Its millisecond part comes from the current time, which makes it
+ * unique enough for the form to look up the silence after a failed request.
  */
-export function chosenEnd(): string {
+export function selectedEnd(): string {
   const defaultEnd = param("every")
-    ? Math.max(chosenStart(), Date.now()) + RECURRING_MS
-    : Math.max(chosenStart(), 0) + chosenLength();
+    ? Math.max(selectedStart(), Date.now()) + RECURRING_TTL_MS
+    : Math.max(selectedStart(), 0) + selectedDuration();
   const end = Date.parse(param("until")) || defaultEnd;
   return new Date(end - (end % 1000) + (Date.now() % 1000)).toISOString();
 }
 
-/** Returns the times as the API takes them. */
-export function chosenTimes() {
-  const recurrence = { every: param("every"), duration: param("period") || `${chosenLength()}ms` };
+/** Returns the schedule in the API's format. */
+export function selectedSchedule() {
+  const recurrence = {
+    every: param("every"),
+    duration: param("period") || `${selectedDuration()}ms`,
+  };
   return {
     startsAt: param("start") || undefined,
-    endsAt: chosenEnd(),
+    endsAt: selectedEnd(),
     recurrence: recurrence.every ? recurrence : undefined,
   };
 }
 
 interface TimeInputProps {
-  /** The time in milliseconds since 1970, or `NaN` for an empty input. */
+  /** A Unix timestamp in milliseconds, or `NaN` for an empty input. */
   time: number;
   onChange: (time: number) => void;
   required?: boolean;
   min?: string;
 }
 
-/** An input for a time. It is overwritten only when `time` changes, so typing is not disturbed. */
+/** A time input that is only overwritten when `time` changes, to avoid interrupting typing. */
 function TimeInput({ time, onChange, ...limits }: TimeInputProps) {
   const input = useRef<HTMLInputElement>(null);
   const text = time ? toInputTime(time) : "";
@@ -70,11 +73,11 @@ function TimeInput({ time, onChange, ...limits }: TimeInputProps) {
 }
 
 /**
- * The inputs for the start, the length and the recurrence of a silence. Their values are parameters
- * of the URL: `start`, `until`, `duration` in milliseconds, and `every` for a recurring silence.
- * `period` has the length of each period of an edited silence, until the user chooses a duration.
+ * The inputs for a silence's schedule. Values are stored in the `start`, `until`, `duration`
+ * (milliseconds) and `every` URL parameters. When editing a recurring silence, `period` holds its
+ * existing duration until the user selects a new one.
  */
-export function Duration() {
+export function ScheduleFields() {
   const until = Date.parse(param("until"));
   const every = param("every");
   const period = every && param("period");
@@ -86,46 +89,45 @@ export function Duration() {
   const setStart = (time: number) =>
     replaceParams({ start: time ? new Date(time).toISOString() : null });
 
-  // Each period of a recurring silence must be shorter than the interval between the periods.
-  // `DURATIONS` has pairs of a label, such as "30 min", and milliseconds.
+  // Each occurrence must be shorter than the recurrence interval.
   const durations = DURATIONS.filter(
     ([, value]) => !every || value < 24 * HOUR || (every === "7days" && value < 7 * 24 * HOUR),
   );
-  const isChosen = (name: string, value: number) => {
-    // An edited silence has its period as the API writes it: the label "30 min" becomes `30m`.
-    if (period) return period === name.replace(" ", "").replace("min", "m");
+  const isSelected = (name: string, value: number) => {
+    // `period` is in the API's format, so the label "1 day" corresponds to `1day`.
+    if (period) return period === name.replace(" ", "");
     const usesDuration = Boolean(every) || !until;
-    return usesDuration && value === chosenLength();
+    return usesDuration && value === selectedDuration();
   };
 
   return (
     <>
       <div class="schedule">
         <label class="field">
-          <span>Start ({zoneName()}; empty: now)</span>
+          <span>Start ({zoneName()}, defaults to now)</span>
           <TimeInput time={Date.parse(param("start"))} onChange={setStart} />
         </label>
         <label class="field">
-          <span>Recurs</span>
+          <span>Repeat</span>
           <select
             value={every}
             onChange={(event) => replaceParams({ every: event.currentTarget.value, period: null })}
           >
             <option value="">Never</option>
-            <option value="1day">Every 24 h</option>
+            <option value="1day">Every 24 hours</option>
             <option value="7days">Every 7 days</option>
             {!["", "1day", "7days"].includes(every) && <option value={every}>Every {every}</option>}
           </select>
         </label>
       </div>
       <fieldset class="field">
-        <legend>{every ? "Length of each period" : "Duration"}</legend>
+        <legend>{every ? "Duration of each occurrence" : "Duration"}</legend>
         <div class="choice">
           {durations.map(([name, value]) => (
             <button
               key={name}
               type="button"
-              aria-pressed={isChosen(name, value)}
+              aria-pressed={isSelected(name, value)}
               onClick={() =>
                 replaceParams({
                   duration: String(value),
@@ -140,9 +142,11 @@ export function Duration() {
           {!every && (
             <button
               type="button"
-              aria-pressed={Boolean(until) && !isEndless(until)}
+              aria-pressed={Boolean(until) && !isIndefinite(until)}
               onClick={() =>
-                setUntil(isEndless(until) ? Date.now() + chosenLength() : Date.parse(chosenEnd()))
+                setUntil(
+                  isIndefinite(until) ? Date.now() + selectedDuration() : Date.parse(selectedEnd()),
+                )
               }
             >
               Until…
@@ -150,20 +154,20 @@ export function Duration() {
           )}
           <button
             type="button"
-            aria-pressed={isEndless(until)}
-            onClick={() => replaceParams({ until: isEndless(until) ? null : NO_END })}
+            aria-pressed={isIndefinite(until)}
+            onClick={() => replaceParams({ until: isIndefinite(until) ? null : NO_END })}
           >
             No end
           </button>
         </div>
       </fieldset>
-      {Boolean(until || every) && !isEndless(until) && (
+      {Boolean(until || every) && !isIndefinite(until) && (
         <label class="field">
           <span>
-            {every ? "Recurs until" : "End"} ({zoneName()})
+            {every ? "Repeat until" : "End"} ({zoneName()})
           </span>
           <TimeInput
-            time={Date.parse(chosenEnd())}
+            time={Date.parse(selectedEnd())}
             onChange={setUntil}
             required
             min={toInputTime(Date.now())}

@@ -1,81 +1,78 @@
 /**
- * The form that creates or edits a silence. Its values are kept in the URL, so that a user without
- * the permission can send the link to somebody who has it.
+ * The form for creating or editing a silence. Its values are stored in the URL, so that a user who
+ * can't create silences can send the link to someone who can.
  */
 import { useLayoutEffect, useRef, useState } from "preact/hooks";
 import { change, changeError, get, query, revision } from "../../api/client";
 import { useData } from "../../api/data";
-import { may, missingPermission } from "../../api/session";
-import { isEndless } from "../../api/silences";
+import { can, missingPermission } from "../../api/session";
+import { isIndefinite } from "../../api/silences";
 import type { Preview as PreviewType, Silence } from "../../api/types";
 import { Notice } from "../../components/states";
-import { moment, visible } from "../../format";
+import { sanitize, shortTime } from "../../format";
 import { navigate, param, params, replaceParams } from "../../url";
-import { chosenEnd, chosenTimes, Duration } from "./duration";
+import { ScheduleFields, selectedEnd, selectedSchedule } from "./duration";
 import { Preview } from "./preview";
 
-const CHECK_MS = 1000;
-/** How often `exists` asks the aggregator. It is enough to outlast the election of a leader. */
-const CHECKS_MAX = 60;
+const RETRY_DELAY_MS = 1000;
+/** Enough attempts to outlast a leader election. */
+const ATTEMPTS_MAX = 60;
 
 /**
- * Checks whether a silence was created although its request failed, which happens if the connection
- * or the leader fails just afterwards. Returns `null` if the aggregator never responds.
+ * Checks whether a failed request still created the silence, which happens if the connection or
+ * leader fails right afterward. Returns `null` if the aggregator never responds.
  */
-async function exists({ endsAt }: { endsAt: string }): Promise<boolean | null> {
-  for (let check = 0; check < CHECKS_MAX; check++) {
+async function wasCreated({ endsAt }: { endsAt: string }): Promise<boolean | null> {
+  for (let attempt = 0; attempt < ATTEMPTS_MAX; attempt++) {
     try {
       const silences = await get<Silence[]>("/v2/silences");
       return silences.some((silence) => Date.parse(silence.endsAt) === Date.parse(endsAt));
     } catch {
-      await new Promise((resolve) => setTimeout(resolve, CHECK_MS));
+      await new Promise((resolve) => setTimeout(resolve, RETRY_DELAY_MS));
     }
   }
   return null;
 }
 
-/**
- * Creates or edits a silence. The values are in the URL, so that a link can fill the form. The
- * parameter `new` holds the matchers, and `id` is set only for an edit.
- */
+/** The `new` URL parameter holds the matchers, and `id` is set only when editing. */
 export function SilenceForm() {
   const comment = useRef<HTMLInputElement>(null);
   const matchers = params.value.getAll("new");
-  // The matcher that is being typed and is not yet in the list.
-  const [added, setAdded] = useState("");
-  const [confirmed, confirm] = useState(false);
+  // The matcher being typed, which isn't in the list yet.
+  const [draft, setDraft] = useState("");
+  const [confirmed, setConfirmed] = useState(false);
   const [error, setError] = useState("");
-  const denied = missingPermission("silence");
+  const deniedReason = missingPermission("silence");
   const preview = useData<PreviewType>(
     matchers.length ? query("/v1/silences/preview", { match: matchers, since: "24h" }) : null,
   );
-  // A silence that matches nearly all alerts needs a confirmation.
+  // A silence that matches nearly all alerts requires confirmation.
   const isBroad = preview.value?.selective === false;
 
-  // A form that is already filled needs only a reason.
+  // A prefilled form only needs a comment.
   useLayoutEffect(() => {
     if (matchers.length > 0) comment.current?.focus();
   }, []);
 
-  const add = () => {
-    const matcher = added.trim();
+  const addMatcher = () => {
+    const matcher = draft.trim();
     if (!matcher) return;
     replaceParams({ new: [...matchers, matcher] });
-    setAdded("");
+    setDraft("");
   };
 
   const submit = async () => {
-    const all = added.trim() ? [...matchers, added.trim()] : matchers;
+    const all = draft.trim() ? [...matchers, draft.trim()] : matchers;
     if (all.length === 0) return setError("Add at least one matcher, such as hostname = web-3.");
 
     const silence = {
       id: param("id") || undefined,
       matchers: all,
-      ...chosenTimes(),
+      ...selectedSchedule(),
       comment: param("comment"),
     };
     const result = await change(
-      `${silence.id ? "change" : "create"} the silence`,
+      `${silence.id ? "update" : "create"} the silence`,
       "POST",
       `/v2/silences${isBroad ? "?force=true" : ""}`,
       silence,
@@ -83,19 +80,19 @@ export function SilenceForm() {
 
     // A request that failed may still have been applied.
     if (!result) {
-      setError("Checking whether the silence was created.");
-      const isCreated = await exists(silence);
-      if (isCreated === null) return setError("It is unknown whether the silence was created.");
+      setError("Checking whether the silence was created…");
+      const isCreated = await wasCreated(silence);
+      if (isCreated === null) return setError("Couldn't confirm whether the silence was created.");
       if (!isCreated) return setError("The silence was not created.");
 
-      // The silence exists, so the error is withdrawn and all data is loaded again.
+      // The silence exists, so clear the error and refresh.
       changeError.value = "";
       revision.value++;
     }
 
     setError("");
-    confirm(false);
-    setAdded("");
+    setConfirmed(false);
+    setDraft("");
     navigate("/silences");
   };
 
@@ -108,10 +105,10 @@ export function SilenceForm() {
       }}
     >
       <h2>{param("id") ? "Edit silence" : "New silence"}</h2>
-      {denied && (
+      {deniedReason && (
         <Notice kind="notice">
           <p>
-            <b>{denied}</b> Somebody with this role can submit the form: copy the link to this page.
+            <b>{deniedReason}</b> Share this page's link with someone who can submit the form.
           </p>
         </Notice>
       )}
@@ -120,7 +117,7 @@ export function SilenceForm() {
         <ul class="editor">
           {matchers.map((matcher) => (
             <li key={matcher}>
-              <span>{visible(matcher)}</span>
+              <span>{sanitize(matcher)}</span>
               <button
                 type="button"
                 class="link"
@@ -136,20 +133,20 @@ export function SilenceForm() {
             <input
               aria-label="New matcher"
               placeholder="field = value"
-              value={added}
+              value={draft}
               spellcheck={false}
-              onInput={(event) => setAdded(event.currentTarget.value)}
-              onBlur={add}
+              onInput={(event) => setDraft(event.currentTarget.value)}
+              onBlur={addMatcher}
               onKeyDown={(event) => {
-                if (event.key !== "Enter" || !added.trim()) return;
+                if (event.key !== "Enter" || !draft.trim()) return;
                 event.preventDefault();
-                add();
+                addMatcher();
               }}
             />
           </li>
         </ul>
       </fieldset>
-      <Duration />
+      <ScheduleFields />
       <label class="field">
         <span>Comment</span>
         <input
@@ -162,8 +159,8 @@ export function SilenceForm() {
       {matchers.length > 0 && <Preview preview={preview} />}
       {isBroad && (
         <label class="field">
-          <input type="checkbox" checked={confirmed} onChange={() => confirm(!confirmed)} /> Silence
-          nearly all alerts. Attacks will not be notified.
+          <input type="checkbox" checked={confirmed} onChange={() => setConfirmed(!confirmed)} />{" "}
+          Silence nearly all alerts. Attacks won't trigger notifications.
         </label>
       )}
       {error && (
@@ -175,8 +172,8 @@ export function SilenceForm() {
         <button
           type="submit"
           class="main"
-          disabled={!may("silence") || (isBroad && !confirmed)}
-          title={denied}
+          disabled={!can("silence") || (isBroad && !confirmed)}
+          title={deniedReason}
         >
           {param("id") ? "Save silence" : "Create silence"}
         </button>
@@ -186,9 +183,9 @@ export function SilenceForm() {
           </button>
         )}
         <span class="dim">
-          {isEndless(Date.parse(chosenEnd()))
+          {isIndefinite(Date.parse(selectedEnd()))
             ? "lasts until removed"
-            : `expires ${moment(chosenEnd())}`}
+            : `expires ${shortTime(selectedEnd())}`}
         </span>
       </div>
     </form>

@@ -1,27 +1,23 @@
-/** Silences, and the form for a new one with its preview. */
+/** The Silences page: the silence table and form. */
 import { change, query } from "../../api/client";
 import { useData } from "../../api/data";
-import { may } from "../../api/session";
-import { isEndless } from "../../api/silences";
+import { can } from "../../api/session";
+import { isIndefinite } from "../../api/silences";
 import type { Alerts, Silence } from "../../api/types";
-import { Loaded } from "../../components/states";
-import { age, count, duration, moment, plural, visible, weekdayTime } from "../../format";
+import { Loader } from "../../components/states";
+import { age, count, duration, plural, sanitize, shortTime, weekdayTime } from "../../format";
 import { href, setParams } from "../../url";
 import { SilenceForm } from "./form";
 import { parse } from "./matchers";
 import "./silences.css";
 
 const REFRESH_MS = 15_000;
-/** A silence without a match for this long is probably wrong or no longer needed. */
+/** A silence that still has no matches after this long is probably wrong or no longer needed. */
 const UNUSED_MS = 3 * 86_400_000;
-/** Only the first rows show their last match, because each needs a search of the history. */
+/** Only this many rows show their last match, because each requires a history search. */
 const LAST_MATCHES_MAX = 30;
 const LAST_MATCH_REFRESH_MS = 60_000;
 
-/**
- * The table of silences, beside the form for a new one. Only the first rows look up their last
- * match, because each needs a search of the history.
- */
 export function SilencesPage() {
   const silences = useData<Silence[]>("/v2/silences", REFRESH_MS);
   const active = silences.value?.filter(({ status }) => status.state === "active") ?? [];
@@ -34,12 +30,12 @@ export function SilencesPage() {
           <h1>{silences.value ? plural(active.length, "active silence") : "Silences"}</h1>
           <span class="dim">{silenced > 0 && `${plural(silenced, "alert")} silenced`}</span>
         </div>
-        <Loaded data={silences}>
+        <Loader data={silences}>
           {(all) =>
             all.length === 0 ? (
               <p class="none quiet">
-                A silence suppresses notifications of matching alerts. The alerts stay in the
-                history.
+                Silences suppress notifications for matching alerts. The alerts are still kept in
+                the history.
               </p>
             ) : (
               <table>
@@ -67,7 +63,7 @@ export function SilencesPage() {
               </table>
             )
           }
-        </Loaded>
+        </Loader>
       </main>
       <aside class="side">
         <SilenceForm />
@@ -81,26 +77,25 @@ function describeRecurrence({ duration, every }: NonNullable<Silence["recurrence
   return `for ${duration} every ${interval}`;
 }
 
-/** One silence in the table. `hasLastMatch` says whether this row looks up its latest alert. */
 function Row({ silence, hasLastMatch }: { silence: Silence; hasLastMatch: boolean }) {
   const { state } = silence.status;
   const start = Date.parse(silence.startsAt);
   const end = Date.parse(silence.endsAt);
   const isUnused = state === "active" && silence.alerts === 0 && Date.now() - start > UNUSED_MS;
-  // A recurring silence is "pending" between its periods. Treat it as active, to show its end.
+  // A recurring silence is "pending" between occurrences. Treat it as active to show its end time.
   const phase = silence.recurrence && state === "pending" ? "active" : state;
-  const ending = describeEnd(phase, start, end);
+  const endText = describeEnd(phase, start, end);
 
   return (
     <tr class={state}>
       <td>{state === "active" ? <TimeLeft start={start} end={end} /> : state}</td>
       <td class="matchers">
-        <p>{visible(silence.description)}</p>
+        <p>{sanitize(silence.description)}</p>
         <p class="quiet">
-          {visible(silence.comment)} <span class="dim">by {visible(silence.createdBy)}</span>
+          {sanitize(silence.comment)} <span class="dim">by {sanitize(silence.createdBy)}</span>
           {silence.recurrence &&
             `, ${describeRecurrence(silence.recurrence)} from ${weekdayTime(start)}`}
-          <span class="only-narrow">, {phase === "active" ? `ends ${ending}` : ending}</span>
+          <span class="only-narrow">, {phase === "active" ? `ends ${endText}` : endText}</span>
           {isUnused && <span class="warn"> No matches in {age(silence.startsAt)}</span>}
         </p>
         <details>
@@ -111,13 +106,13 @@ function Row({ silence, hasLastMatch }: { silence: Silence; hasLastMatch: boolea
         </details>
       </td>
       <td class="only-wide" title={silence.endsAt}>
-        {ending}
+        {endText}
       </td>
       <td class="num only-wide">{count(silence.alerts)}</td>
       <td class="quiet only-wide">
         {silence.alerts === 0 ? "never" : hasLastMatch && <LastMatch silence={silence} />}
       </td>
-      <td class="num">{may("silence") && <Actions silence={silence} />}</td>
+      <td class="num">{can("silence") && <Actions silence={silence} />}</td>
     </tr>
   );
 }
@@ -143,7 +138,7 @@ function TimeLeft({ start, end }: { start: number; end: number }) {
       class="time-left"
       viewBox="0 0 40 4"
       role="img"
-      aria-label={isEndless(end) ? "No end" : `${duration(end - Date.now())} left`}
+      aria-label={isIndefinite(end) ? "No end" : `${duration(end - Date.now())} left`}
     >
       <path class="all" d="M0 0h40v4H0z" />
       <path d={`M${40 - left} 0H40v4H${40 - left}z`} />
@@ -152,12 +147,13 @@ function TimeLeft({ start, end }: { start: number; end: number }) {
 }
 
 function describeEnd(state: string, start: number, end: number): string {
-  if (isEndless(end)) return state === "pending" ? `starts ${weekdayTime(start)}` : "when removed";
+  if (isIndefinite(end))
+    return state === "pending" ? `starts ${weekdayTime(start)}` : "when removed";
   if (state === "pending") return `starts ${weekdayTime(start)}, for ${duration(end - start)}`;
-  if (state === "expired") return `ended ${moment(new Date(end).toISOString())}`;
+  if (state === "expired") return `ended ${shortTime(new Date(end).toISOString())}`;
   return end - Date.now() < 86_400_000
     ? `in ${duration(end - Date.now())}`
-    : moment(new Date(end).toISOString());
+    : shortTime(new Date(end).toISOString());
 }
 
 function MatcherText({ matcher }: { matcher: Silence["matchers"][number] }) {
@@ -166,19 +162,16 @@ function MatcherText({ matcher }: { matcher: Silence["matchers"][number] }) {
     <code>
       {parts ? (
         <>
-          <i>{parts.name}</i> {parts.operator} {visible(parts.value)}
+          <i>{parts.name}</i> {parts.operator} {sanitize(parts.value)}
         </>
       ) : (
-        visible(matcher.text)
+        sanitize(matcher.text)
       )}
     </code>
   );
 }
 
-/**
- * The buttons of a silence. Editing or recreating it copies its values into the URL, from which the
- * form reads them. The parameter `new` holds the matchers.
- */
+/** The actions for a silence. Edit and Recreate prefill the form through the URL. */
 function Actions({ silence }: { silence: Silence }) {
   const matchers = silence.matchers.map(({ text }) => text);
   if (silence.status.state === "expired") {
@@ -194,7 +187,7 @@ function Actions({ silence }: { silence: Silence }) {
   }
 
   const { id, comment, startsAt: start, endsAt: until, recurrence } = silence;
-  const edited = {
+  const editParams = {
     id,
     new: matchers,
     comment,
@@ -206,7 +199,7 @@ function Actions({ silence }: { silence: Silence }) {
 
   return (
     <>
-      <button type="button" class="link" onClick={() => setParams(edited)}>
+      <button type="button" class="link" onClick={() => setParams(editParams)}>
         Edit
       </button>{" "}
       <button

@@ -1,14 +1,14 @@
-/** Splits a matcher into name, operator and value, so that each part can have its own colour. */
+/** Splits a matcher into name, operator and value for syntax highlighting. */
 
 const PATTERN = /^\s*([\w.[\]]+)\s*(=~|!~|!=|<=|>=|=|<|>)\s*(.*?)\s*$/;
 
-export interface Parts {
+export interface MatcherParts {
   name: string;
   operator: string;
   value: string;
 }
 
-export function parse(matcher: string): Parts | null {
+export function parse(matcher: string): MatcherParts | null {
   const match = PATTERN.exec(matcher);
   if (!match) return null;
   const [, name = "", operator = "", raw = ""] = match;

@@ -1,22 +1,21 @@
-/** Which alerts and open incidents a silence would match. */
+/** Previews the alerts and open incidents that a silence would match. */
 import type { Data } from "../../api/data";
 import type { Preview as PreviewType } from "../../api/types";
-import { Loaded, Notice } from "../../components/states";
+import { Loader, Notice } from "../../components/states";
 import { Timeline } from "../../components/timeline";
-import { count, plural, visible } from "../../format";
+import { count, plural, sanitize } from "../../format";
 import { href, incidentUrl, param } from "../../url";
 
 const SHOWN_MAX = 5;
 
 /**
- * Shows what a silence would have matched in the last 24 h. The times of a recurring silence
- * (`every` in the URL) are not considered. `resources` and `open_incidents` are counts, and the
- * `top_` lists have their first entries.
+ * Covers the last 24 hours and ignores any recurrence schedule. `resources` and `open_incidents`
+ * are totals, and the `top_` lists are truncated.
  */
 export function Preview({ preview }: { preview: Data<PreviewType> }) {
   return (
     <section class="preview">
-      <Loaded data={preview}>
+      <Loader data={preview}>
         {({
           alerts,
           notified,
@@ -32,23 +31,23 @@ export function Preview({ preview }: { preview: Data<PreviewType> }) {
           <>
             <h3>
               Preview: matches {!complete && "at least "}
-              {plural(alerts, "alert")} in the last 24 h
-              {param("every") && ", at any time of the day"}
+              {plural(alerts, "alert")} in the last 24 hours
+              {param("every") && ", at any time of day"}
             </h3>
             <p class="quiet">
               {count(notified)} of them triggered a notification
-              {notified > 0 && ` to ${list(receivers)}`}.
+              {notified > 0 && ` to ${formatReceivers(receivers)}`}.
             </p>
             {warnings.map((warning) => (
               <p key={warning} class="warn">
-                {visible(warning)}
+                {sanitize(warning)}
               </p>
             ))}
             {alerts > 0 && <Timeline histogram={histogram} height={56} />}
             <dl class="facts">
               {top_resources.slice(0, SHOWN_MAX).map((resource) => (
                 <>
-                  <dt>{visible(resource.resource)}</dt>
+                  <dt>{sanitize(resource.resource)}</dt>
                   <dd>{count(resource.alerts)}</dd>
                 </>
               ))}
@@ -59,11 +58,11 @@ export function Preview({ preview }: { preview: Data<PreviewType> }) {
             {open_incidents > 0 && (
               <Notice kind="critical">
                 <p>
-                  <b>Matches alerts of {plural(open_incidents, "open incident")}:</b>{" "}
+                  <b>Matches alerts in {plural(open_incidents, "open incident")}:</b>{" "}
                   {top_incidents.slice(0, SHOWN_MAX).map((incident, index) => (
                     <>
                       {index > 0 && "; "}
-                      <a href={href(incidentUrl(incident.id))}>{visible(incident.name)}</a>
+                      <a href={href(incidentUrl(incident.id))}>{sanitize(incident.name)}</a>
                     </>
                   ))}
                 </p>
@@ -71,13 +70,13 @@ export function Preview({ preview }: { preview: Data<PreviewType> }) {
             )}
           </>
         )}
-      </Loaded>
+      </Loader>
     </section>
   );
 }
 
-/** Lists receivers with their numbers of alerts, the highest first: `pager (12), mail (3)`. */
-function list(receivers: PreviewType["receivers"]): string {
+/** Lists receivers by descending alert count: `pager (12), mail (3)`. */
+function formatReceivers(receivers: PreviewType["receivers"]): string {
   const entries = Object.entries(receivers).sort(([, left], [, right]) => right - left);
-  return entries.map(([name, alerts]) => `${visible(name)} (${count(alerts)})`).join(", ");
+  return entries.map(([name, alerts]) => `${sanitize(name)} (${count(alerts)})`).join(", ");
 }

@@ -13,8 +13,8 @@ const SHAPES: Record<AgentState, string> = {
   healthy: "M.5.5h9v9h-9z",
 };
 
-/** Mark of a state: shapes differ, so that colour is not needed to recognise them. */
-export function Mark({ state }: { state: AgentState }) {
+/** An agent state icon. Each state has its own shape, so the icons don't rely on color. */
+export function StateIcon({ state }: { state: AgentState }) {
   return (
     <svg class={`mark ${state}`} viewBox="0 0 10 10" aria-hidden="true">
       <path d={SHAPES[state]} />

@@ -1,0 +1,248 @@
+/** The incident timeline: commands, their alerts and log entries, in chronological order. */
+import { useState } from "preact/hooks";
+import { PRIORITIES, priorityClass } from "../../api/alerts";
+import type { Command, IncidentDetails, LogEntry, TimelineEntry } from "../../api/types";
+import { clock, count, day, endTime, plural, sanitize, title } from "../../format";
+import { alertsHref, href } from "../../url";
+
+/** Longer runs of commands without alerts are collapsed to their first and last few commands. */
+const QUIET_RUN_MAX = 30;
+const QUIET_RUN_CONTEXT = 8;
+
+/** Roughly three lines of text. */
+const TEXT_LENGTH_MAX = 300;
+
+interface Props {
+  details: IncidentDetails;
+  /** The index of the highlighted process in the process tree. */
+  highlighted: number | null;
+  highlight: (process: number | null) => void;
+}
+
+/** Returns the length of the hidden run that each command belongs to, or 0 if it's visible. */
+export function hiddenRuns(commands: Pick<Command, "findings">[]): number[] {
+  const hidden = commands.map(() => 0);
+  let start = 0;
+  for (let end = 0; end <= commands.length; end++) {
+    if (commands[end]?.findings.length === 0) continue;
+
+    const length = end - start;
+    if (length > QUIET_RUN_MAX)
+      hidden.fill(
+        length - 2 * QUIET_RUN_CONTEXT,
+        start + QUIET_RUN_CONTEXT,
+        end - QUIET_RUN_CONTEXT,
+      );
+    start = end + 1;
+  }
+  return hidden;
+}
+
+export function IncidentTimeline({ details, highlighted, highlight }: Props) {
+  const [isExpanded, setExpanded] = useState(false);
+  const { commands } = details.activity;
+  const hidden = isExpanded ? [] : hiddenRuns(commands);
+
+  const rows = [
+    ...commands.map((command, index) => ({ at: command.time, command, index })),
+    ...details.log.map((entry, index) => ({ at: entry.at, entry, index })),
+  ];
+  rows.sort((left, right) => Date.parse(left.at) - Date.parse(right.at));
+  const start = rows[0]?.at ?? "";
+
+  return (
+    <ol class="entries">
+      {rows.map((row) => {
+        if ("entry" in row)
+          return <LogRow key={`log ${row.index}`} entry={row.entry} start={start} />;
+
+        // Replace each hidden run with a single button.
+        const hiddenCount = hidden[row.index] ?? 0;
+        if (hiddenCount > 0 && hidden[row.index - 1]) return null;
+        if (hiddenCount > 0)
+          return (
+            <li key={row.index} class="folded">
+              <button type="button" class="link" onClick={() => setExpanded(true)}>
+                Show {plural(hiddenCount, "more command")} without alerts
+              </button>
+            </li>
+          );
+
+        return (
+          <CommandRow
+            key={row.index}
+            command={row.command}
+            details={details}
+            highlighted={highlighted}
+            highlight={highlight}
+          />
+        );
+      })}
+    </ol>
+  );
+}
+
+/** A command with its findings and effects. Commands without findings are grayed out. */
+function CommandRow({ command, details, highlighted, highlight }: Props & { command: Command }) {
+  const { incident, timeline, tree } = details;
+  const findings = command.findings.flatMap((index) => timeline[index] ?? []);
+  const priority = PRIORITIES.find((name) => findings.some(({ alert }) => alert.priority === name));
+
+  // A finding only references the process behind its first alert. If none references the
+  // highlighted process, that process triggered a repeat alert, so match findings by rule instead.
+  const isRepeat = timeline.every(({ process }) => process !== highlighted);
+  const highlightedRules = tree.processes[highlighted ?? -1]?.alerts.map(({ rule }) => rule) ?? [];
+  const isHighlighted = findings.some(
+    ({ process, alerts, alert }) =>
+      (highlighted !== null && process === highlighted) ||
+      (alerts > 1 && isRepeat && highlightedRules.includes(alert.rule)),
+  );
+
+  const annotations = [
+    command.started_earlier && "started earlier",
+    command.runs > 1 &&
+      `${count(command.runs)} runs until ${endTime(command.time, command.last_time)}`,
+    command.failure,
+    findings.length === 0 && command.user !== incident.origin.user && command.user,
+    findings.length === 0 && incident.hostnames.length > 1 && `on ${command.hostname}`,
+  ];
+  const highlightProcess = () => highlight(findings[0]?.process ?? null);
+
+  return (
+    <li
+      class={`${priority ? priorityClass(priority) : "without-alert"}${isHighlighted ? " highlighted" : ""}`}
+      onClick={highlightProcess}
+      onFocusIn={highlightProcess}
+    >
+      <time dateTime={command.time} title={`${command.time} (UTC)`}>
+        {clock(command.time)}
+      </time>
+      <div>
+        {findings.map((entry) => (
+          <Finding key={entry.alert.id} entry={entry} command={command} details={details} />
+        ))}
+        <p class="command">
+          <TruncatedText text={command.command} title={command.program} />{" "}
+          <span class="dim">{sanitize(annotations.filter(Boolean).join(" · "))}</span>
+        </p>
+        <Effects command={command} />
+      </div>
+    </li>
+  );
+}
+
+/** Truncates a long command or list, with a button to expand it. */
+function TruncatedText({ text, title }: { text: string; title?: string }) {
+  const [isExpanded, setExpanded] = useState(false);
+  const isTruncated = !isExpanded && text.length > TEXT_LENGTH_MAX;
+
+  return (
+    <>
+      <code title={title && sanitize(title)}>
+        {sanitize(isTruncated ? text.slice(0, TEXT_LENGTH_MAX) : text)}
+      </code>
+      {isTruncated && (
+        <button type="button" class="link" onClick={() => setExpanded(true)}>
+          … show all
+        </button>
+      )}
+    </>
+  );
+}
+
+/** The files, domains and addresses that a command accessed. */
+function Effects({ command }: { command: Command }) {
+  const lists = [
+    ["read", command.secrets],
+    ["resolved", command.domains],
+    ["connected to", command.connections],
+    ["listened on", command.listeners],
+    ["wrote", command.written],
+  ] as const;
+  const nonEmpty = lists.filter(([, items]) => items.length > 0);
+  if (nonEmpty.length === 0) return null;
+
+  return (
+    <p class="effects quiet">
+      {nonEmpty.map(([verb, items]) => (
+        <span key={verb}>
+          {verb} <TruncatedText text={items.join(", ")} />{" "}
+        </span>
+      ))}
+      {command.omitted > 0 && `and ${count(command.omitted)} more`}
+    </p>
+  );
+}
+
+interface FindingProps {
+  entry: TimelineEntry;
+  command: Command;
+  details: IncidentDetails;
+}
+
+/** A finding, represented by its first alert. */
+function Finding({ entry, command, details }: FindingProps) {
+  const { alert, alerts, last_time, object, user, silenced } = entry;
+  const { incident } = details;
+  const condition = silenced ? "outcome = silenced" : `incident = ${incident.id}`;
+
+  // Omit the alert's file or address if it's already shown with the command.
+  const { secrets, connections, listeners, written } = command;
+  const isRedundant =
+    !object ||
+    command.command.includes(object) ||
+    [secrets, connections, listeners, written].some((list) => list.includes(object));
+
+  const tactics = alert.tags
+    .filter((tag) => tag.startsWith("mitre_"))
+    .map((tag) => title(tag.slice("mitre_".length)));
+  const annotations = [
+    silenced && "silenced",
+    alerts > 1 && `until ${endTime(alert.time, last_time)}`,
+    user,
+    incident.hostnames.length > 1 && `${alerts > 1 ? "first " : ""}on ${alert.hostname}`,
+    tactics.join(", "),
+  ];
+
+  return (
+    <p class={priorityClass(alert.priority)}>
+      <span class="priority" title={alert.priority}>
+        <span class="vh">{alert.priority}</span>
+      </span>
+      <a class="rule" href={href(`/alerts/${alert.id}`)}>
+        {sanitize(alert.rule)}
+      </a>{" "}
+      {!isRedundant && <code>{sanitize(object)} </code>}
+      {alerts > 1 && (
+        <a
+          href={alertsHref(
+            `${condition} and fingerprint = ${alert.fingerprint}`,
+            silenced ? alert.received_at : incident.first_seen,
+          )}
+        >
+          {count(alerts)} times
+        </a>
+      )}{" "}
+      <span class="dim">{sanitize(annotations.filter(Boolean).join(" · "))}</span>
+    </p>
+  );
+}
+
+/**
+ * A log entry. Decisions can be made long after the timeline's `start`, so entries from a different
+ * day include the date.
+ */
+function LogRow({ entry: { at, text, author, note }, start }: { entry: LogEntry; start: string }) {
+  return (
+    <li class="logged">
+      <time dateTime={at} title={`${at} (UTC)`}>
+        {clock(at)}
+      </time>
+      <div>
+        <span class={author ? "" : "quiet"}>{sanitize(text)}</span>
+        {day(at) !== day(start) && <span class="dim"> on {day(at)}</span>}
+        {note && <q>{sanitize(note)}</q>}
+      </div>
+    </li>
+  );
+}
