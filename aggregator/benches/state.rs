@@ -1,10 +1,9 @@
-//! Cost of many findings in the replicated state: memory, and the time for which a copy blocks
-//! the state.
+//! Measures the replicated state with many findings: its memory use and how long cloning blocks it.
 //!
-//! `cargo bench -p tiercel-aggregator --bench state`. Most times are processor times, which other
-//! programs affect little.
+//! Run with `cargo bench -p tiercel-aggregator --bench state`. Most measurements use CPU time,
+//! which is largely unaffected by other processes.
 
-#![expect(clippy::print_stdout, reason = "the figures are the result")]
+#![expect(clippy::print_stdout, reason = "benchmarks print their results")]
 
 use std::fs;
 use std::time::{Duration, Instant};
@@ -20,25 +19,25 @@ use tiercel_state::{
     Target, UnixMillis,
 };
 
-/// Number of findings: nearly all that the shares of the agents permit.
+/// Close to the maximum that the agents' quotas allow.
 const FINDINGS: u64 = 750_000;
 
-/// Number of hosts, each of which is a sender and has one incident.
+/// Each host is a separate sender with one incident.
 const HOSTS: u64 = 101;
 
-/// Alerts per command, as a busy leader batches them into one log entry.
+/// Matches the batch size that a busy leader puts in one log entry.
 const ALERTS_PER_COMMAND: u64 = 400;
 
-/// Alerts that are applied while a copy of the state exists.
-const ALERTS_AFTER_COPY: u64 = 40_000;
+/// Number of alerts to apply while a clone of the state exists.
+const ALERTS_AFTER_CLONE: u64 = 40_000;
 
-/// Number of copies, of which the fastest counts.
-const COPIES: u32 = 10;
+/// Number of clones to time. The fastest is reported.
+const CLONE_RUNS: u32 = 10;
 
 /// Number of rules with findings.
 const RULES: u64 = 100;
 
-/// Length of the output of each alert.
+/// Length of each alert's output.
 const OUTPUT_BYTES: usize = 300;
 
 const POLICY: Policy = Policy {
@@ -48,91 +47,85 @@ const POLICY: Policy = Policy {
     summary_interval_ms: 60_000,
 };
 
-/// Fills a state with findings, and prints its memory and the costs of each step of a snapshot.
+/// Fills the state with findings, then prints its memory use and the cost of each snapshot step.
 fn main() {
     let mut state = State::default();
 
-    // `admit` applies a number of alerts, each of which creates a finding, and returns the
-    // microseconds per alert. `alerts` counts the alerts of all calls.
-    let mut alerts = 0;
+    let mut next_alert = 0;
     let resident_before = resident_bytes();
-    let micros_per_alert = admit(&mut state, &mut alerts, FINDINGS);
+    let micros_per_alert = admit(&mut state, &mut next_alert, FINDINGS);
     let resident = resident_bytes() - resident_before;
-    print_figure(
-        "memory of a finding",
+    print_result(
+        "memory per finding",
         resident as f64 / FINDINGS as f64,
         "bytes",
     );
-    print_figure("applying an alert", micros_per_alert, "µs");
+    print_result("apply alert", micros_per_alert, "µs");
 
-    // A snapshot begins with a copy of the state, and alerts are applied while that copy exists.
-    let shortest = (0..COPIES)
-        .map(|_| copying_time(&state))
+    // A snapshot starts by cloning the state, and alerts continue to be applied while the clone
+    // exists.
+    let fastest = (0..CLONE_RUNS)
+        .map(|_| time_clone(&state))
         .min()
-        .expect("there are several");
-    print_figure(
-        "copying the state, while nothing is applied",
-        milliseconds(shortest),
-        "ms",
-    );
+        .expect("there should be at least one run");
+    print_result("clone state (blocks apply)", milliseconds(fastest), "ms");
     let copy = state.clone();
-    print_figure(
-        "applying an alert beside a new copy",
-        admit(&mut state, &mut alerts, ALERTS_AFTER_COPY),
+    print_result(
+        "apply alert after clone",
+        admit(&mut state, &mut next_alert, ALERTS_AFTER_CLONE),
         "µs",
     );
 
-    let (encoded, encoding) =
-        timed(|| postcard::to_stdvec(&copy).expect("the state has a form on disk"));
-    print_figure("size of a snapshot", encoded.len() as f64 / 1e6, "MB");
-    print_figure("encoding it", milliseconds(encoding), "ms");
+    let (encoded, encoding) = timed(|| postcard::to_stdvec(&copy).expect("state should serialize"));
+    print_result("snapshot size", encoded.len() as f64 / 1e6, "MB");
+    print_result("encode snapshot", milliseconds(encoding), "ms");
     let (_, hashing) = timed(|| digest(&SHA256, &encoded));
-    print_figure("SHA-256 of it", milliseconds(hashing), "ms");
+    print_result("hash snapshot (SHA-256)", milliseconds(hashing), "ms");
     let (_, decoding) =
-        timed(|| postcard::from_bytes::<State>(&encoded).expect("it was encoded just now"));
-    print_figure("decoding it", milliseconds(decoding), "ms");
+        timed(|| postcard::from_bytes::<State>(&encoded).expect("snapshot should round-trip"));
+    print_result("decode snapshot", milliseconds(decoding), "ms");
 }
 
-/// Returns how long a copy of the state takes. It uses the wall clock, because the kernel's
-/// processor time is too coarse for such a short operation.
-fn copying_time(state: &State) -> Duration {
-    let began_at = Instant::now();
+/// Times a clone of the state. Uses the wall clock because the kernel's CPU accounting is too
+/// coarse for such a short operation.
+fn time_clone(state: &State) -> Duration {
+    let start = Instant::now();
     let copy = state.clone();
-    let lasted = began_at.elapsed();
+    let elapsed = start.elapsed();
     drop(copy);
-    lasted
+    elapsed
 }
 
-fn print_figure(what: &str, value: f64, unit: &str) {
-    println!("{what:<50} {value:>10.2} {unit}");
+fn print_result(label: &str, value: f64, unit: &str) {
+    println!("{label:<50} {value:>10.2} {unit}");
 }
 
 /// Applies `count` alerts, each with its own finding, and returns the microseconds per alert.
-fn admit(state: &mut State, alerts: &mut u64, count: u64) -> f64 {
-    let mut applying = Duration::ZERO;
+fn admit(state: &mut State, next_alert: &mut u64, count: u64) -> f64 {
+    let mut elapsed = Duration::ZERO;
     for _ in 0..count / ALERTS_PER_COMMAND {
-        let command = command(*alerts);
-        *alerts += ALERTS_PER_COMMAND;
-        applying += timed(|| state.apply(command)).1;
+        let command = command(*next_alert);
+        *next_alert += ALERTS_PER_COMMAND;
+        elapsed += timed(|| state.apply(command)).1;
     }
-    applying.as_secs_f64() * 1e6 / count as f64
+    elapsed.as_secs_f64() * 1e6 / count as f64
 }
 
-/// Returns the command that follows the first `alerts` alerts.
-fn command(alerts: u64) -> Command {
+/// Builds a command whose alerts are numbered from `offset`.
+fn command(offset: u64) -> Command {
     let numbering = Numbering::Spool {
         node: "web-1".into(),
         spool: SpoolId([7; 16]),
         generation: Generation(1),
         lane: Lane::Important,
-        first: Sequence(alerts + 1),
+        first: Sequence(offset + 1),
         previous_time_nanos: None,
     };
-    let items = (alerts..alerts + ALERTS_PER_COMMAND)
+    let items = (offset..offset + ALERTS_PER_COMMAND)
         .map(|number| Item::Alert(alert(number)))
         .collect();
-    // 17 alerts per millisecond is about the highest rate that a cluster accepts.
-    let received_at = UnixMillis(alerts / 17);
+    // 17 alerts per millisecond is roughly a cluster's peak ingest rate.
+    let received_at = UnixMillis(offset / 17);
     Command::Admit(Admission {
         received_at,
         policy: POLICY,
@@ -140,7 +133,7 @@ fn command(alerts: u64) -> Command {
     })
 }
 
-/// Returns an alert with a fingerprint of its own, so that each number creates a finding.
+/// Returns an alert with a unique fingerprint, so each number creates a new finding.
 fn alert(number: u64) -> StoredAlert {
     let alert = Alert {
         time: Timestamp(0),
@@ -166,39 +159,39 @@ fn alert(number: u64) -> StoredAlert {
             u128::from(number + 1).wrapping_mul(0x9e37_79b9_7f4a_7c15_f39c_c060_5ced_c835),
         ),
         spread_key: SpreadKey(u128::from(number)),
-        targets: [Target::alone("hook")].into(),
+        targets: [Target::ungrouped("hook")].into(),
         ..StoredAlert::new(&alert, sender, body)
     }
 }
 
 fn timed<T>(work: impl FnOnce() -> T) -> (T, Duration) {
-    let before = processor_time();
+    let before = thread_cpu_time();
     let result = work();
-    (result, processor_time() - before)
+    (result, thread_cpu_time() - before)
 }
 
-/// Returns the processor time of this thread.
-fn processor_time() -> Duration {
-    let text = fs::read_to_string("/proc/thread-self/schedstat")
-        .expect("the kernel counts processor time");
+fn thread_cpu_time() -> Duration {
+    let text =
+        fs::read_to_string("/proc/thread-self/schedstat").expect("schedstat should be readable");
     let first = text
         .split(' ')
         .next()
         .and_then(|number| number.parse().ok());
-    Duration::from_nanos(first.expect("nanoseconds come first"))
+    Duration::from_nanos(first.expect("schedstat should start with the CPU time in nanoseconds"))
 }
 
 fn resident_bytes() -> u64 {
-    let text = fs::read_to_string("/proc/self/smaps_rollup").expect("the kernel counts memory");
+    let text =
+        fs::read_to_string("/proc/self/smaps_rollup").expect("smaps_rollup should be readable");
     let line = text
         .lines()
         .find_map(|line| line.strip_prefix("Rss:"))
-        .expect("the resident part is listed");
+        .expect("smaps_rollup should have an Rss line");
     let kib: u64 = line
         .trim()
         .trim_end_matches(" kB")
         .parse()
-        .expect("it is a number of KiB");
+        .expect("Rss should be a number of KiB");
     kib << 10
 }
 

@@ -1,5 +1,5 @@
-//! Renews the certificate of this node, and reports whether it can issue those of agents and use
-//! that of the HTTP input.
+//! Renews this member's certificate, and reports the health of the agent CA and the HTTP input
+//! certificate.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,20 +14,21 @@ use tiercel_tls::{Credentials, HandshakeError, HttpsFiles, Reloading, verify_iss
 use tokio_util::sync::CancellationToken;
 use tracing::info;
 
-const ROUND_INTERVAL: Duration = Duration::from_secs(2);
+const CHECK_INTERVAL: Duration = Duration::from_secs(2);
 
-/// The certificate is renewed this long before it expires: a month before it would become a warning.
+/// How long before expiry to renew the certificate. This is a month before the expiry warning would
+/// appear.
 const RENEW_BEFORE: Duration = Duration::from_hours(60 * 24);
 
-/// Renews the certificate of this node with the key in `tls.ca_key_file`.
+/// Renews this member's certificate with the key in `tls.ca_key_file`.
 #[derive(Debug)]
-pub(crate) struct OwnRenewal {
+pub(crate) struct CertificateRenewer {
     ca: Reloading<Ca, CertsError>,
     files: KeyPairFiles,
 }
 
-impl OwnRenewal {
-    /// Returns `None` if the node does not have the key of the CA.
+impl CertificateRenewer {
+    /// Returns `None` if this member doesn't have the CA key.
     pub(crate) fn new(config: &Config) -> Option<Self> {
         let ca = KeyPairFiles {
             certificate: config.tls.ca.clone(),
@@ -44,13 +45,12 @@ impl OwnRenewal {
         })
     }
 
-    /// Returns why the key of the CA cannot be used.
+    /// Returns the error from loading the CA key, if any.
     pub(crate) fn error(&self) -> Option<String> {
         self.ca.error().map(|error| error.to_string())
     }
 
-    /// Renews the certificate of this node if it expires soon, or if it was issued by another CA
-    /// than the one in `tls.ca_key_file`. `cluster` provides the current time.
+    /// Renews the certificate if it expires soon or wasn't issued by the CA in `tls.ca_key_file`.
     fn renew_if_due(&self, cluster: &Cluster, credentials: &Credentials) -> anyhow::Result<()> {
         if let Some(error) = self.error() {
             anyhow::bail!("failed to load `tls.ca_key_file`: {error}");
@@ -59,41 +59,41 @@ impl OwnRenewal {
 
         let wall_time = cluster.wall_time().into();
         let current = std::fs::read_to_string(&self.files.certificate).unwrap_or_default();
-        let is_of_other_ca =
+        let has_other_issuer =
             verify_issued(&current, ca.certificate_pem()) == Err(HandshakeError::UnknownAuthority);
-        if !is_of_other_ca && wall_time + RENEW_BEFORE < credentials.not_after() {
+        if !has_other_issuer && wall_time + RENEW_BEFORE < credentials.not_after() {
             return Ok(());
         }
 
-        // The new certificate is valid at least as early as the previous one, because both the
-        // cluster's time and the wall time may be wrong.
+        // Never move `not_before` forward, because cluster time and the wall clock could both be
+        // wrong.
         let mut validity =
-            Validity::days_by_both(cluster.now().into(), wall_time, CERTIFICATE_DAYS);
+            Validity::days_on_both_clocks(cluster.now().into(), wall_time, CERTIFICATE_DAYS);
         let previous = tiercel_certs::inspect(&self.files.certificate)?;
         validity.not_before = validity.not_before.min(previous.not_before);
         renew_files(&ca, &self.files, Names::default(), validity)
-            .context("failed to renew the certificate of this node")?;
+            .context("failed to renew this member's certificate")?;
         credentials.reload()?;
-        info!(identity = %credentials.identity(), "renewed the certificate of this node");
+        info!(identity = %credentials.identity(), "renewed this member's certificate");
         Ok(())
     }
 }
 
-/// Keeps the components `renewal`, `agent_ca` and `http_input` up to date until `stop` is cancelled.
+/// Keeps the `renewal`, `agent_ca` and `http_input` components up to date until `stop` is canceled.
 /// Must be called inside a tokio runtime.
 pub(crate) fn start(
     cluster: Cluster,
     credentials: Credentials,
-    renewal: Option<OwnRenewal>,
+    renewer: Option<CertificateRenewer>,
     agent_ca: Option<Arc<AgentCa>>,
     http_input_tls: Option<Arc<HttpsFiles>>,
     stop: CancellationToken,
 ) {
-    let round = Arc::new(move || {
+    let check = Arc::new(move || {
         let components = cluster.components();
-        match renewal
+        match renewer
             .as_ref()
-            .map(|it| it.renew_if_due(&cluster, &credentials))
+            .map(|renewer| renewer.renew_if_due(&cluster, &credentials))
         {
             Some(Ok(())) => components.set("renewal", State::Ok, ""),
             Some(Err(error)) => components.set("renewal", State::Failed, &format!("{error:#}")),
@@ -116,9 +116,9 @@ pub(crate) fn start(
 
     tokio::spawn(stop.run_until_cancelled_owned(async move {
         loop {
-            let round = round.clone();
-            drop(tokio::task::spawn_blocking(move || round()).await);
-            tokio::time::sleep(ROUND_INTERVAL).await;
+            let check = check.clone();
+            drop(tokio::task::spawn_blocking(move || check()).await);
+            tokio::time::sleep(CHECK_INTERVAL).await;
         }
     }));
 }

@@ -1,12 +1,12 @@
-//! Keeps the history of this node complete: copies what it lacks from the other members, and
-//! compares it with theirs.
+//! Keeps this member's history complete by copying missing alerts from its peers and comparing its
+//! history with theirs.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use tiercel_health::{LOSS_SHOWN, State};
+use tiercel_health::{LOSS_WARNING_DURATION, State};
 use tiercel_history::{Check, History, HistoryError, Members, Repair, Replica};
 use tiercel_proto::error::Chain;
 use tiercel_raft::{Cluster, PeerRequestError};
@@ -16,71 +16,68 @@ use tracing::{info, warn};
 const COMPONENT: &str = "history_replica";
 const ACTIVITY_COMPONENT: &str = "activity";
 
-/// Limit for copying, so that the disks and the network remain available for the log. A full
-/// history of the default size takes about a minute.
-const COPIED_BYTES_PER_SECOND: f64 = (16 << 20) as f64;
+/// Copy rate limit, which leaves disk and network bandwidth for the log. Copying a full history of
+/// the default size takes about a minute.
+const COPY_BYTES_PER_SECOND: f64 = (16 << 20) as f64;
 
-/// Pause after each block that was compared with other members. It limits the check to about 2 MB
-/// per second.
-const CHECK_PAUSE: Duration = Duration::from_millis(250);
+/// Delay after comparing each block with peers, which limits the check to about 2 MB/s.
+const CHECK_DELAY: Duration = Duration::from_millis(250);
 
-/// How often an idle node looks for gaps in its history.
-const IDLE_PAUSE: Duration = Duration::from_secs(1);
-/// Pause after an error, or after the other members could not supply the missing alerts.
-const RETRY_PAUSE: Duration = Duration::from_secs(3);
+/// How often an idle member looks for gaps in its history.
+const IDLE_INTERVAL: Duration = Duration::from_secs(1);
+/// Delay after an error, or when no peer could supply the missing alerts.
+const RETRY_DELAY: Duration = Duration::from_secs(3);
 
-/// If a member did not respond during a check of all blocks, the next check begins after at most
-/// this pause. A restart of the member takes less time.
-const REPEAT_PAUSE: Duration = Duration::from_mins(1);
+/// Maximum delay before the next pass if a peer was unreachable during the last one. Long enough
+/// for the peer to restart.
+const RECHECK_DELAY: Duration = Duration::from_mins(1);
 
-/// The task counts as stuck if a round takes this long. A round waits at most half a minute for
+/// The task is considered stuck if a round takes this long. A round waits at most 30 seconds for
 /// each member.
 const PROGRESS_TIMEOUT: Duration = Duration::from_mins(5);
 
-/// The other members, as the history sees them.
+/// Gives the history access to the other members.
 #[derive(Debug, Clone)]
 pub struct Peers(pub Cluster);
 
 impl Members for Peers {
     type Error = PeerRequestError;
 
-    /// Returns the other members in the order in which to ask them. The leader is last, because it
-    /// is the busiest.
+    /// Returns the peers in query order. The leader is last, because it is the busiest.
     fn others(&self) -> Vec<u64> {
         let status = self.0.status();
         let mut others: Vec<_> = status
             .members
             .iter()
-            .map(|member| member.node)
-            .filter(|node| *node != status.node)
+            .map(|member| member.member_id)
+            .filter(|member_id| *member_id != status.member_id)
             .collect();
-        others.sort_by_key(|node| Some(*node) == status.leader);
+        others.sort_by_key(|member_id| Some(*member_id) == status.leader);
         others
     }
 
-    async fn ask(&self, node: u64, request: Bytes) -> Result<Bytes, Self::Error> {
-        self.0.read_history(node, request).await
+    async fn request(&self, member_id: u64, request: Bytes) -> Result<Bytes, Self::Error> {
+        self.0.read_history(member_id, request).await
     }
 
     async fn blocking<T: Send + 'static>(&self, work: impl FnOnce() -> T + Send + 'static) -> T {
         match tokio::task::spawn_blocking(work).await {
             Ok(result) => result,
-            // The runtime is stopping, and drops this task.
+            // The runtime is shutting down and will drop this task.
             Err(_) => std::future::pending().await,
         }
     }
 }
 
-/// Repairs and checks the history until `stop` is cancelled. A pass compares all blocks with the
-/// other members, and the next pass begins `check_interval` later. Must be called inside a tokio
-/// runtime.
+/// Repairs and checks the history until `stop` is canceled. Each pass compares every block with the
+/// other members, with `check_interval` between passes. Must be called inside a tokio runtime.
 pub fn start(
     cluster: Cluster,
     replica: Replica<impl Members + 'static>,
     check_interval: Duration,
     stop: CancellationToken,
 ) {
-    let keeper = Keeper {
+    let task = RepairTask {
         cluster,
         replica,
         check_interval,
@@ -88,19 +85,21 @@ pub fn start(
         passes: Passes::default(),
         repair: Repair::Complete,
     };
-    tokio::spawn(stop.run_until_cancelled_owned(keeper.run()));
+    tokio::spawn(stop.run_until_cancelled_owned(task.run()));
 }
 
-/// Copies the activity that this node lacks from the other members, until `stop` is cancelled. Must be
-/// called inside a tokio runtime. Unlike alerts, activity is not compared with that of other members.
-pub fn keep_activity(cluster: Cluster, history: &Arc<History>, stop: CancellationToken) {
+/// Copies missing incident activity from peers until `stop` is canceled. Unlike alerts, activity
+/// isn't compared across members. Must be called inside a tokio runtime.
+pub fn start_activity_repair(cluster: Cluster, history: &Arc<History>, stop: CancellationToken) {
     let replica = history.activity_replica(Peers(cluster.clone()));
     let history = Arc::downgrade(history);
 
     tokio::spawn(stop.run_until_cancelled_owned(async move {
         loop {
-            let (problem, pause) = repair_activity(&replica).await;
-            let write_error = history.upgrade().and_then(|it| it.activity_write_error());
+            let (problem, delay) = repair_activity(&replica).await;
+            let write_error = history
+                .upgrade()
+                .and_then(|history| history.activity_write_error());
             match write_error.or(problem) {
                 Some(reason) => {
                     cluster
@@ -109,95 +108,96 @@ pub fn keep_activity(cluster: Cluster, history: &Arc<History>, stop: Cancellatio
                 }
                 None => cluster.components().set(ACTIVITY_COMPONENT, State::Ok, ""),
             }
-            tokio::time::sleep(pause).await;
+            tokio::time::sleep(delay).await;
         }
     }));
 }
 
-/// Makes one attempt to fill a gap. Returns what is wrong, and the pause before the next attempt.
+/// Makes one attempt to fill a gap. Returns any problem to report, and the delay before the next
+/// attempt.
 async fn repair_activity(replica: &Replica<Peers>) -> (Option<String>, Duration) {
-    let lacks = "it lacks activity of incidents";
+    let problem = "missing incident activity";
     match replica.repair().await {
         Ok(Repair::Copied { bytes, .. }) => (
-            Some(format!("{lacks}, and copies it from other members")),
-            Duration::from_secs_f64(bytes as f64 / COPIED_BYTES_PER_SECOND),
+            Some(format!("{problem}; copying it from other members")),
+            Duration::from_secs_f64(bytes as f64 / COPY_BYTES_PER_SECOND),
         ),
-        Ok(Repair::Waiting { reason, .. }) => (Some(format!("{lacks}; {reason}")), RETRY_PAUSE),
-        // Nobody can repair a loss. The pages of the incidents of that period mention it.
-        Ok(Repair::Complete | Repair::Lost { .. }) => (None, IDLE_PAUSE),
-        Err(error) => (Some(Chain(&error).to_string()), RETRY_PAUSE),
+        Ok(Repair::Waiting { reason, .. }) => (Some(format!("{problem}; {reason}")), RETRY_DELAY),
+        // Lost activity can't be repaired. The affected incident pages show a notice instead.
+        Ok(Repair::Complete | Repair::Lost { .. }) => (None, IDLE_INTERVAL),
+        Err(error) => (Some(Chain(&error).to_string()), RETRY_DELAY),
     }
 }
 
-struct Keeper<M> {
+struct RepairTask<M> {
     cluster: Cluster,
     replica: Replica<M>,
     check_interval: Duration,
-    /// When the next pass over all blocks begins.
+    /// When the next pass starts.
     check_at: Instant,
     passes: Passes,
-    /// The result of the repair in the previous round.
+    /// The previous round's repair result.
     repair: Repair,
 }
 
-/// What the checks of all blocks have found.
+/// The results of the current and previous comparison passes.
 #[derive(Debug, Default)]
 struct Passes {
     current: Check,
-    /// A difference that an earlier pass has found. It is kept until a pass has compared all blocks
-    /// with all members.
+    /// A difference found by an earlier pass. Kept until a pass compares every block with every
+    /// member.
     difference: Option<String>,
-    /// The members that the previous pass did not reach. Each value is the error, and whether the
-    /// member was unreachable in two consecutive passes.
+    /// Members that the previous pass couldn't reach, each with its error and whether it was also
+    /// unreachable in the pass before.
     failures: BTreeMap<u64, (String, bool)>,
 }
 
-impl<M: Members> Keeper<M> {
+impl<M: Members> RepairTask<M> {
     async fn run(mut self) {
         loop {
             self.cluster
                 .components()
                 .progress(COMPONENT, PROGRESS_TIMEOUT);
-            let pause = self.round().await.unwrap_or_else(|error| {
+            let delay = self.round().await.unwrap_or_else(|error| {
                 let reason = Chain(&error).to_string();
                 self.cluster
                     .components()
                     .set(COMPONENT, State::Failed, &reason);
-                RETRY_PAUSE
+                RETRY_DELAY
             });
-            tokio::time::sleep(pause).await;
+            tokio::time::sleep(delay).await;
         }
     }
 
-    /// Copies missing alerts, or compares one block with the other members. Returns the pause
+    /// Copies missing alerts, or compares one block with the other members. Returns the delay
     /// before the next round.
     async fn round(&mut self) -> Result<Duration, HistoryError> {
         let repair = self.replica.repair().await?;
-        self.announce(&repair);
-        let (repair_problem, mut pause) = match &repair {
-            // The pause after a copy limits the rate of copying.
+        self.log_transition(&repair);
+        let (repair_problem, mut delay) = match &repair {
+            // The delay enforces the copy rate limit.
             Repair::Copied { missing, bytes } => (
                 Some(format!(
-                    "it lacks {missing}, and copies them from other members"
+                    "missing {missing}; copying them from other members"
                 )),
-                Duration::from_secs_f64(*bytes as f64 / COPIED_BYTES_PER_SECOND),
+                Duration::from_secs_f64(*bytes as f64 / COPY_BYTES_PER_SECOND),
             ),
             Repair::Waiting { missing, reason } => {
-                (Some(format!("it lacks {missing}; {reason}")), RETRY_PAUSE)
+                (Some(format!("missing {missing}; {reason}")), RETRY_DELAY)
             }
-            // Lost alerts cannot be repaired, and `announce` has already warned about them.
-            Repair::Lost { .. } | Repair::Complete => (None, IDLE_PAUSE),
+            // Lost alerts can't be repaired, and `log_transition` already warned about them.
+            Repair::Lost { .. } | Repair::Complete => (None, IDLE_INTERVAL),
         };
 
-        // Copying comes first: blocks are only compared in a round that has copied nothing.
+        // Copying takes priority, so compare blocks only if this round copied nothing.
         if !matches!(repair, Repair::Copied { .. }) && Instant::now() >= self.check_at {
             let has_more_blocks = self.replica.check_next(&mut self.passes.current).await?;
             if !has_more_blocks {
-                let pause_before_next_pass = self.passes.finish(self.check_interval);
-                self.check_at = Instant::now() + pause_before_next_pass;
+                let next_pass_delay = self.passes.finish(self.check_interval);
+                self.check_at = Instant::now() + next_pass_delay;
             }
             if repair_problem.is_none() {
-                pause = CHECK_PAUSE;
+                delay = CHECK_DELAY;
             }
         }
 
@@ -209,18 +209,18 @@ impl<M: Members> Keeper<M> {
             None => components.set(COMPONENT, State::Ok, ""),
         }
         self.repair = repair;
-        Ok(pause)
+        Ok(delay)
     }
 
-    /// Logs how the result of the repair has changed since the previous round.
-    fn announce(&self, repair: &Repair) {
+    /// Logs any change in the repair status since the previous round.
+    fn log_transition(&self, repair: &Repair) {
         match (&self.repair, repair) {
             (before, Repair::Lost { missing }) if before != repair => {
                 warn!(missing, "no member has these alerts in its history");
                 self.cluster.components().warn(
                     COMPONENT,
                     &format!("no member has {missing}"),
-                    LOSS_SHOWN,
+                    LOSS_WARNING_DURATION,
                 );
             }
             (
@@ -229,12 +229,12 @@ impl<M: Members> Keeper<M> {
             ) => {
                 info!(
                     missing,
-                    "history lacks alerts, copying them from other members"
+                    "history is missing alerts, copying them from other members"
                 );
             }
             (before, Repair::Complete) if before != repair => {
                 info!("history is complete again");
-                // An empty warning replaces the one about lost alerts.
+                // Clear the warning about lost alerts.
                 self.cluster
                     .components()
                     .warn(COMPONENT, "", Duration::ZERO);
@@ -245,7 +245,7 @@ impl<M: Members> Keeper<M> {
 }
 
 impl Passes {
-    /// Ends the current pass, and returns the pause before the next pass.
+    /// Finishes the current pass and returns the delay before the next.
     fn finish(&mut self, interval: Duration) -> Duration {
         let Check {
             difference,
@@ -258,20 +258,23 @@ impl Passes {
         self.difference = difference.or(earlier);
         self.failures = failures
             .into_iter()
-            .map(|(node, reason)| (node, (reason, self.failures.contains_key(&node))))
+            .map(|(member_id, reason)| {
+                (member_id, (reason, self.failures.contains_key(&member_id)))
+            })
             .collect();
 
         if self.failures.is_empty() {
             interval
         } else {
-            interval.min(REPEAT_PAUSE)
+            interval.min(RECHECK_DELAY)
         }
     }
 
-    /// Describes a difference between the histories, or else why one of `members` could not be
-    /// compared in two consecutive passes.
+    /// Describes any difference between the histories. Otherwise, reports a member that was
+    /// unreachable in two consecutive passes.
     fn problem(&self, members: &[u64]) -> Option<String> {
-        let hint = "stop the member that differs from the others, move its directory `history` away, and start it";
+        let hint = "stop the member that differs from the others, move its `history` directory aside, \
+             and restart it";
         let current = self.current.difference.as_ref();
         if let Some(difference) = current.or(self.difference.as_ref()) {
             return Some(format!("{difference}; {hint}"));
@@ -279,9 +282,11 @@ impl Passes {
 
         let (reason, _) = members
             .iter()
-            .filter_map(|node| self.failures.get(node))
-            .find(|(_, recurs)| *recurs)?;
-        Some(format!("it is not compared with all members: {reason}"))
+            .filter_map(|member_id| self.failures.get(member_id))
+            .find(|(_, is_repeated)| *is_repeated)?;
+        Some(format!(
+            "could not compare the history with all members: {reason}"
+        ))
     }
 }
 
@@ -290,55 +295,53 @@ mod tests {
     use super::*;
 
     #[test]
-    fn pass_that_lacks_a_member_clears_no_difference_and_is_reported_if_it_recurs() {
+    fn incomplete_pass_keeps_difference_and_is_reported_if_repeated() {
         let (mut passes, interval) = (Passes::default(), Duration::from_hours(1));
 
-        // Ends a pass of comparing histories that has found `difference` and could not reach the
-        // member `down`. Returns the pause before the next pass, and the problem without its hint.
-        // The other members are 2 and 3.
+        // Finishes a pass, and returns the next delay and the problem without its hint.
         let mut pass = |difference: Option<&str>, down: Option<u64>| {
             passes.current.difference = difference.map(str::to_owned);
             passes
                 .current
                 .failures
-                .extend(down.map(|node| (node, "down".to_owned())));
-            let pause = passes.finish(interval);
+                .extend(down.map(|member_id| (member_id, "down".to_owned())));
+            let delay = passes.finish(interval);
             (
-                pause,
+                delay,
                 passes
                     .problem(&[2, 3])
-                    .and_then(|it| it.split(';').next().map(str::to_owned))
+                    .and_then(|problem| problem.split(';').next().map(str::to_owned))
                     .unwrap_or_default(),
             )
         };
 
-        // A difference stays through a pass that lacks a member, and ends with a complete pass.
+        // A difference persists through an incomplete pass, and is cleared by a complete one.
         assert_eq!(pass(Some("other"), None), (interval, "other".into()));
-        assert_eq!(pass(None, Some(2)), (REPEAT_PAUSE, "other".into()));
+        assert_eq!(pass(None, Some(2)), (RECHECK_DELAY, "other".into()));
         assert_eq!(pass(None, None), (interval, String::new()));
 
-        // A member that is down is reported only if the same member is down in two passes in a row.
-        assert_eq!(pass(None, Some(3)), (REPEAT_PAUSE, String::new()));
+        // A member is reported only if it is down for two passes in a row.
+        assert_eq!(pass(None, Some(3)), (RECHECK_DELAY, String::new()));
         assert_eq!(
             pass(None, Some(2)),
-            (REPEAT_PAUSE, String::new()),
+            (RECHECK_DELAY, String::new()),
             "a rolling restart"
         );
         assert_eq!(
             pass(None, Some(2)),
             (
-                REPEAT_PAUSE,
-                "it is not compared with all members: down".into()
+                RECHECK_DELAY,
+                "could not compare the history with all members: down".into()
             )
         );
         assert_eq!(pass(None, None), (interval, String::new()));
 
-        // Node 4 is no longer a member, so it is not reported even then.
+        // Member 4 has left the cluster, so it is never reported.
         pass(None, Some(4));
         assert_eq!(
             pass(None, Some(4)),
-            (REPEAT_PAUSE, String::new()),
-            "it was removed"
+            (RECHECK_DELAY, String::new()),
+            "the member was removed"
         );
     }
 }

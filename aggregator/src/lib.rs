@@ -1,25 +1,55 @@
-//! The replicated alert aggregator: a quorum stores each alert of the agents once, and the leader
+//! The replicated alert aggregator. A quorum stores each alert from the agents once, and the leader
 //! notifies receivers.
 //!
-//! This crate is the running node. It connects the crates below `aggregator/`: `tiercel-state`
-//! decides what happens to an alert, `tiercel-raft` replicates the commands for that state,
-//! `tiercel-history` stores alerts on disk, `tiercel-notify` talks to receivers, and `tiercel-api`
-//! serves users.
+//! This crate implements a running member by wiring together the crates under `aggregator/`:
+//! `tiercel-state` decides what happens to an alert, `tiercel-raft` replicates the commands for
+//! that state, `tiercel-history` stores alerts on disk, `tiercel-notify` talks to receivers, and
+//! `tiercel-api` serves users.
 //!
 //! An alert takes this path:
 //!
-//! 1. It arrives from an agent in [`ingest`], or from Falco in [`http_input`].
-//!    [`ingest::Parser`] validates and routes it.
-//! 2. [`ingest::AlertSubmitter`] proposes it together with other alerts. The sender gets an ack
-//!    when a quorum has stored the proposal.
+//! 1. It arrives from an agent in [`ingest`], or from Falco in [`http_input`]. [`ingest::Parser`]
+//!    validates and routes it.
+//! 2. [`ingest::AlertSubmitter`] batches it into a proposal. The sender gets an ack once a quorum
+//!    has stored the proposal.
 //! 3. Every member applies the proposal to its state, which may enqueue notifications.
-//! 4. On the leader, [`dispatch`] claims these notifications, sends them and commits the results.
+//! 4. On the leader, [`dispatch`] claims the notifications, sends them and commits the results.
 //!
-//! [`agents`], [`backups`], [`health`], [`history`] and [`watchdog`] are background tasks.
-//! [`requests`] lets the API ask agents.
-//!
-//! Start reading at [`app::run`], which starts all parts, and then follow an alert from
+//! Start reading at [`app::run`], which starts everything, then follow an alert from
 //! `ingest/session.rs` to `dispatch/receiver_worker.rs`.
+//!
+//! # Modules
+//!
+//! - [`app`] creates the subsystems in `app/build.rs` and stops them in order in `app/running.rs`.
+//! - [`ingest`] identifies agents by their certificates and forwards their batches to the leader.
+//!   While the leader's history is congested, only critical alerts are proposed. `admission.rs`
+//!   rejects revoked and expired certificates, and `certificate_use.rs` detects a certificate
+//!   shared by two machines. `activity.rs` proposes journal activity a few messages at a time, and
+//!   `bundles.rs` sends a rule bundle when a heartbeat shows that the agent needs it.
+//! - [`dispatch`] runs one worker per receiver, with retries and a circuit breaker.
+//!   `minimal_fallback.rs` sends a minimal notification if a receiver rejects the full text.
+//!   `archives.rs` sends every accepted alert from the history to the archives in batches, and
+//!   commits a cursor for each archive.
+//! - [`agents`] detects offline agents, rule drift and nodes that Kubernetes has removed.
+//! - [`requests`] lets the API on any member query any agent. Requests have a deadline, bypass Raft
+//!   and are relayed by the member that the agent is connected to.
+//! - [`health`] raises alerts about unhealthy components. `certificates` renews this member's
+//!   certificate and reports the agent CA's health.
+//! - [`history`] fills gaps in this member's history, [`backups`] writes scheduled backups, and
+//!   [`watchdog`] notifies a dead man's switch.
+//! - [`metrics`](mod@crate::metrics) serves the counters and histograms from the `metrics` facade,
+//!   plus values that are read at scrape time, such as replicated counters and per-receiver series.
+//!
+//! # Actors
+//!
+//! | Actor | Thread | Mailbox capacity | When full | Health component |
+//! |---|---|---|---|---|
+//! | `BatcherActor` | Dedicated | 1,024 | The sender retries later | `batcher` |
+//! | `Dispatcher` | Main | 16 | The sender waits | `dispatcher` |
+//! | `ReceiverWorker` | Main | 4 | The redundant wakeup is dropped | `dispatcher` |
+//!
+//! The dispatch actors need only small mailboxes, because their work is queued in the replicated
+//! state. A component fails if its actor's thread is blocked for 15 seconds.
 
 pub mod agents;
 pub mod app;

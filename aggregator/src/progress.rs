@@ -1,4 +1,4 @@
-//! Tells the health model that an actor is running.
+//! Reports actor liveness to the health model.
 
 use std::time::Duration;
 
@@ -10,13 +10,13 @@ const INTERVAL: Duration = Duration::from_secs(1);
 /// An actor is stuck if its thread is blocked for this long. A message normally takes milliseconds.
 const ACTOR_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// Reports the progress of an actor for as long as it exists and its thread runs.
+/// Reports progress as long as the actor is alive and its thread isn't blocked.
 pub(crate) fn report<A: Actor<Context = Context<A>>>(
     ctx: &Context<A>,
     components: Components,
     name: &'static str,
 ) {
-    // A timer of the actor would keep it alive after its last address is gone.
+    // An actor timer would keep the actor alive after its last address is dropped.
     let actor = ctx.address().downgrade();
     actix::spawn(async move {
         while actor.upgrade().is_some() {

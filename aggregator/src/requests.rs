@@ -1,10 +1,12 @@
-//! The channel for requests to agents: any member can ask any agent.
+//! Lets any member send a request to any agent.
 //!
-//! An agent keeps one stream to one member. A request goes to all members, and each passes it to those
-//! of the wanted agents that are connected to it. Nothing of this passes Raft, and nothing is stored.
+//! Each agent has a single stream to one member. A request is broadcast to all members, and each
+//! one relays it to the target agents that are connected to it. Requests bypass Raft, and nothing
+//! is stored.
 //!
-//! Overflow policy: an agent that is slow, has too many requests open or answers too much gets an error
-//! in place of its answer. It delays the result at most until the deadline, and changes no other answer.
+//! Overflow policy: if an agent is slow, has too many pending requests or returns too much data,
+//! its response is replaced with an error. It can't delay the result past the deadline or affect
+//! other agents' responses.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -17,29 +19,29 @@ use parking_lot::Mutex;
 use prost::{DecodeError, Message as _};
 use tiercel_alert::Text;
 use tiercel_api::QueryAgents;
-use tiercel_proto::journal::{RESPONSE_BYTES_MAX, shorten};
+use tiercel_proto::journal::{RESPONSE_BYTES_MAX, truncate_with_ellipsis};
 use tiercel_proto::v1::{self, agent_request, agent_response, forward_response};
-use tiercel_raft::{Cluster, PassToAgents, PeerRequestError};
+use tiercel_raft::{AgentQueryHandler, Cluster, PeerRequestError};
 use tokio::sync::{mpsc, oneshot};
 use tonic::Status;
 
-/// Limit for the requests that one agent has not answered yet.
-const OPEN_MAX: usize = 16;
+/// The maximum number of pending requests per agent.
+const PENDING_MAX: usize = 16;
 
-/// Limit for the answers of the agents of one member. It fits into a message between members.
-const ANSWERS_BYTES_MAX: usize = 6 << 20;
+/// The maximum combined size of the responses from one member's agents. They must fit in one peer
+/// message.
+const TOTAL_RESPONSE_BYTES_MAX: usize = 6 << 20;
 
-/// Limit for an error of an agent.
+/// The maximum length of an error message from an agent.
 const ERROR_BYTES_MAX: usize = 200;
 
-/// The time that another member gets for passing on the answers of its agents, in addition to the
-/// timeout of those agents.
+/// Extra time, on top of the agent timeout, for another member to relay its agents' responses.
 const MEMBER_GRACE: Duration = Duration::from_secs(1);
 
 type Stream = mpsc::Sender<Result<v1::ForwardResponse, Status>>;
-type Answer = agent_response::Kind;
+type Reply = agent_response::Kind;
 
-/// Why another member returned no answers from its agents.
+/// An error querying another member's agents.
 #[derive(Debug, thiserror::Error)]
 enum MemberError {
     #[error(transparent)]
@@ -48,29 +50,29 @@ enum MemberError {
     Decode(DecodeError),
 }
 
-/// The agents that are connected to this member. Clones share them.
+/// A shared handle to the agents connected to this member.
 #[derive(Debug, Clone)]
 pub struct AgentRequests {
     cluster: Cluster,
-    /// The streams of each agent, the latest last. An earlier one is usually about to time out.
+    /// Each agent's streams, oldest first. Older streams are usually about to time out.
     channels: Arc<Mutex<HashMap<Text, Vec<Arc<Channel>>>>>,
 }
 
-/// The requests on the stream of one agent.
+/// An agent's stream and its pending requests.
 #[derive(Debug)]
 struct Channel {
-    /// A weak sender, so that the stream ends with its session.
+    /// A weak sender lets the stream close when the session ends.
     stream: mpsc::WeakSender<Result<v1::ForwardResponse, Status>>,
-    open: Mutex<OpenRequests>,
+    pending: Mutex<PendingRequests>,
 }
 
 #[derive(Debug, Default)]
-struct OpenRequests {
+struct PendingRequests {
     last_id: u64,
-    by_id: HashMap<u64, oneshot::Sender<Answer>>,
+    by_id: HashMap<u64, oneshot::Sender<Reply>>,
 }
 
-/// Makes an agent reachable until it is dropped.
+/// A guard that keeps an agent reachable until dropped.
 #[derive(Debug)]
 pub(crate) struct Registration {
     requests: AgentRequests,
@@ -89,7 +91,7 @@ impl AgentRequests {
     pub(crate) fn register(&self, agent: &Text, stream: &Stream) -> Registration {
         let channel = Arc::new(Channel {
             stream: stream.downgrade(),
-            open: Mutex::default(),
+            pending: Mutex::default(),
         });
         let mut channels = self.channels.lock();
         channels
@@ -104,38 +106,43 @@ impl AgentRequests {
         }
     }
 
-    /// Sends a request to an agent of this member, and waits until it has answered anything.
-    pub(crate) async fn tell(&self, agent: &str, request: agent_request::Kind, timeout: Duration) {
-        self.ask_here(&question(vec![agent.to_owned()], request, timeout))
+    /// Sends a request to a locally connected agent, waits for the response, and discards it.
+    pub(crate) async fn notify(
+        &self,
+        agent: &str,
+        request: agent_request::Kind,
+        timeout: Duration,
+    ) {
+        self.query_local(&build_query(vec![agent.to_owned()], request, timeout))
             .await;
     }
 
-    /// Asks those of the wanted agents that are connected to this member.
-    async fn ask_here(&self, wanted: &v1::QueryAgents) -> v1::AgentResponses {
-        let request = wanted.request.clone().unwrap_or_default();
+    /// Queries the target agents that are connected to this member.
+    async fn query_local(&self, query: &v1::QueryAgents) -> v1::AgentResponses {
+        let request = query.request.clone().unwrap_or_default();
         let connected: Vec<(String, Arc<Channel>)> = {
             let channels = self.channels.lock();
             let latest =
                 |name: &String| Some((name.clone(), channels.get(&**name)?.last()?.clone()));
-            wanted.agents.iter().filter_map(latest).collect()
+            query.agents.iter().filter_map(latest).collect()
         };
 
-        let asked = connected.into_iter().map(|(name, channel)| {
+        let calls = connected.into_iter().map(|(name, channel)| {
             let request = request.clone();
             async move {
-                let kind = Some(channel.ask(request).await);
+                let kind = Some(channel.call(request).await);
                 (name, v1::AgentResponse { id: 0, kind })
             }
         });
-        let mut responses = join_all(asked).await;
+        let mut responses = join_all(calls).await;
 
-        // The shortest answers are kept, so that a few talkative agents cannot displace the others.
+        // Keep the smallest responses, so that a few large ones can't crowd out the rest.
         responses.sort_by_cached_key(|(_, response)| response.encoded_len());
         let mut bytes = 0;
         for (_, response) in &mut responses {
             bytes += response.encoded_len();
-            if bytes > ANSWERS_BYTES_MAX {
-                response.kind = Some(error("the answers of all agents together are too large"));
+            if bytes > TOTAL_RESPONSE_BYTES_MAX {
+                response.kind = Some(error("the combined agent responses are too large"));
             }
         }
         v1::AgentResponses {
@@ -143,68 +150,82 @@ impl AgentRequests {
         }
     }
 
-    /// Asks the agents of another member. A member that fails has no answers; its failure shows in the health
-    /// of the cluster.
-    async fn ask_member(&self, node: u64, wanted: Bytes, timeout: Duration) -> v1::AgentResponses {
-        let answer = self
+    /// Queries another member's agents. Returns no responses if the member fails; cluster health
+    /// checks report that separately.
+    async fn query_member(
+        &self,
+        member_id: u64,
+        query: Bytes,
+        timeout: Duration,
+    ) -> v1::AgentResponses {
+        let response = self
             .cluster
-            .query_agents(node, wanted, timeout + MEMBER_GRACE)
+            .query_agents(member_id, query, timeout + MEMBER_GRACE)
             .await;
-        let decoded = answer
+        let decoded = response
             .map_err(MemberError::Request)
             .and_then(|bytes| v1::AgentResponses::decode(bytes).map_err(MemberError::Decode));
         decoded.unwrap_or_else(|error| {
-            tracing::warn!(node, %error, "failed to ask the agents of another member");
+            tracing::warn!(member = member_id, %error, "failed to query another member's agents");
             v1::AgentResponses::default()
         })
     }
 }
 
 impl QueryAgents for AgentRequests {
-    fn ask(
+    fn query(
         &self,
         agents: Vec<String>,
         request: agent_request::Kind,
         timeout: Duration,
-    ) -> BoxFuture<'_, BTreeMap<String, Answer>> {
-        let wanted = question(agents, request, timeout);
+    ) -> BoxFuture<'_, BTreeMap<String, Reply>> {
+        let query = build_query(agents, request, timeout);
 
         async move {
             let status = self.cluster.status();
-            let encoded = Bytes::from(wanted.encode_to_vec());
-            let others = status.members.iter().filter(|it| it.node != status.node);
-            let others = others.map(|it| self.ask_member(it.node, encoded.clone(), timeout));
-            let (own, others) = tokio::join!(self.ask_here(&wanted), join_all(others));
+            let encoded = Bytes::from(query.encode_to_vec());
+            let others = status
+                .members
+                .iter()
+                .filter(|member| member.member_id != status.member_id);
+            let others =
+                others.map(|member| self.query_member(member.member_id, encoded.clone(), timeout));
+            let (local, others) = tokio::join!(self.query_local(&query), join_all(others));
 
-            // An agent that has just moved is known to two members. Only one of them has an answer.
-            let mut answers = BTreeMap::new();
-            for (name, response) in others.into_iter().chain([own]).flat_map(|it| it.responses) {
-                let is_better = matches!(answers.get(&name), None | Some(Answer::Error(_)));
-                if let Some(answer) = response.kind.filter(|_| is_better) {
-                    answers.insert(name, answer);
+            // An agent that just reconnected may be registered with two members, but responds
+            // through only one.
+            let mut replies = BTreeMap::new();
+            for (name, response) in others
+                .into_iter()
+                .chain([local])
+                .flat_map(|batch| batch.responses)
+            {
+                let should_replace = matches!(replies.get(&name), None | Some(Reply::Error(_)));
+                if let Some(reply) = response.kind.filter(|_| should_replace) {
+                    replies.insert(name, reply);
                 }
             }
-            answers
+            replies
         }
         .boxed()
     }
 }
 
-impl PassToAgents for AgentRequests {
-    fn pass(&self, request: Bytes) -> BoxFuture<'_, Result<Bytes, DecodeError>> {
+impl AgentQueryHandler for AgentRequests {
+    fn handle_query(&self, request: Bytes) -> BoxFuture<'_, Result<Bytes, DecodeError>> {
         async move {
-            let wanted = v1::QueryAgents::decode(request)?;
-            Ok(self.ask_here(&wanted).await.encode_to_vec().into())
+            let query = v1::QueryAgents::decode(request)?;
+            Ok(self.query_local(&query).await.encode_to_vec().into())
         }
         .boxed()
     }
 }
 
 impl Channel {
-    async fn ask(&self, mut request: v1::AgentRequest) -> Answer {
+    async fn call(&self, mut request: v1::AgentRequest) -> Reply {
         let timeout = Duration::from_millis(request.timeout_millis.into());
-        let Some((id, answered)) = self.open.lock().add() else {
-            return error("it has too many requests that it has not answered");
+        let Some((id, receiver)) = self.pending.lock().add() else {
+            return error("the agent has too many pending requests");
         };
         request.id = id;
 
@@ -213,68 +234,68 @@ impl Channel {
         };
         let stream = self.stream.upgrade();
         if stream.is_none_or(|stream| stream.try_send(Ok(message)).is_err()) {
-            return error("it does not read its connection");
+            return error("the agent is not reading from its connection");
         }
 
-        match tokio::time::timeout(timeout, answered).await {
-            Ok(Ok(answer)) => answer,
-            Ok(Err(_)) => error("its connection has ended"),
-            Err(_) => error("it did not answer in time"),
+        match tokio::time::timeout(timeout, receiver).await {
+            Ok(Ok(reply)) => reply,
+            Ok(Err(_)) => error("the agent disconnected"),
+            Err(_) => error("the agent did not respond in time"),
         }
     }
 }
 
-impl OpenRequests {
-    /// Returns the ID of a new request and the receiver of its answer, unless too many are open.
-    fn add(&mut self) -> Option<(u64, oneshot::Receiver<Answer>)> {
-        self.by_id.retain(|_, waiting| !waiting.is_closed());
-        if self.by_id.len() >= OPEN_MAX {
+impl PendingRequests {
+    /// Registers a request and returns its ID and reply channel, or `None` if too many are pending.
+    fn add(&mut self) -> Option<(u64, oneshot::Receiver<Reply>)> {
+        self.by_id.retain(|_, sender| !sender.is_closed());
+        if self.by_id.len() >= PENDING_MAX {
             return None;
         }
 
-        let (answer, answered) = oneshot::channel();
+        let (sender, receiver) = oneshot::channel();
         self.last_id += 1;
-        self.by_id.insert(self.last_id, answer);
-        Some((self.last_id, answered))
+        self.by_id.insert(self.last_id, sender);
+        Some((self.last_id, receiver))
     }
 }
 
 impl Registration {
-    /// Passes a response of the agent to whoever waits for it. Any other response is ignored.
+    /// Delivers a response to the waiting caller. Ignores unsolicited responses.
     pub(crate) fn receive(&self, response: v1::AgentResponse) {
-        let Some(waiting) = self.channel.open.lock().by_id.remove(&response.id) else {
+        let Some(sender) = self.channel.pending.lock().by_id.remove(&response.id) else {
             return;
         };
 
         let is_too_large = response.encoded_len() > RESPONSE_BYTES_MAX;
-        let answer = match response.kind {
-            _ if is_too_large => error("its answer is too large"),
-            None => error("its answer is empty"),
-            Some(Answer::Error(mut reason)) => {
-                shorten(&mut reason, ERROR_BYTES_MAX);
-                Answer::Error(reason)
+        let reply = match response.kind {
+            _ if is_too_large => error("the agent's response is too large"),
+            None => error("the agent's response is empty"),
+            Some(Reply::Error(mut reason)) => {
+                truncate_with_ellipsis(&mut reason, ERROR_BYTES_MAX);
+                Reply::Error(reason)
             }
-            Some(answer) => answer,
+            Some(reply) => reply,
         };
         // The request may have timed out.
-        drop(waiting.send(answer));
+        drop(sender.send(reply));
     }
 }
 
 impl Drop for Registration {
     fn drop(&mut self) {
-        self.channel.open.lock().by_id.clear();
+        self.channel.pending.lock().by_id.clear();
 
         let mut channels = self.requests.channels.lock();
-        let of_agent = channels.entry(self.agent.clone()).or_default();
-        of_agent.retain(|channel| !Arc::ptr_eq(channel, &self.channel));
-        if of_agent.is_empty() {
+        let agent_channels = channels.entry(self.agent.clone()).or_default();
+        agent_channels.retain(|channel| !Arc::ptr_eq(channel, &self.channel));
+        if agent_channels.is_empty() {
             channels.remove(&self.agent);
         }
     }
 }
 
-fn question(
+fn build_query(
     agents: Vec<String>,
     request: agent_request::Kind,
     timeout: Duration,
@@ -290,6 +311,6 @@ fn question(
     }
 }
 
-fn error(reason: &str) -> Answer {
-    Answer::Error(reason.to_owned())
+fn error(reason: &str) -> Reply {
+    Reply::Error(reason.to_owned())
 }

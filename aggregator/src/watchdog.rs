@@ -1,6 +1,6 @@
-//! The watchdog: sends a notification at intervals to an external service, which raises an alarm
-//! when they stop. It takes the same path as every other notification, so it stops when there is no
-//! leader, no quorum or no connection to the receiver.
+//! Sends a periodic notification to an external dead man's switch. The watchdog is delivered like
+//! any other notification, so it stops if there's no leader, no quorum or no connection to the
+//! receiver.
 
 use std::time::{Duration, Instant};
 
@@ -14,13 +14,12 @@ use tracing::{debug, error};
 
 use crate::ingest::Parser;
 
-/// Rule name of the notification.
 const RULE: &str = "Tiercel internal: watchdog";
 
-/// How often the leader checks whether a notification is due. The leader can change at any time.
+/// How often to check whether a notification is due, since leadership can change at any time.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Sends watchdog notifications while this node is the leader, until `stop` is cancelled. Must be
+/// Sends watchdog notifications while this member is the leader, until `stop` is canceled. Must be
 /// called inside a tokio runtime.
 pub fn start(cluster: Cluster, parser: Parser, stop: CancellationToken) {
     tokio::spawn(async move {
@@ -32,9 +31,9 @@ pub fn start(cluster: Cluster, parser: Parser, stop: CancellationToken) {
         {
             let watchdog = parser.config().get().watchdog.clone();
             let Some(Watchdog { receiver, interval }) =
-                watchdog.filter(|_| cluster.leads().is_ok())
+                watchdog.filter(|_| cluster.ensure_leader().is_ok())
             else {
-                // When this node becomes the leader, it sends its first notification at once.
+                // Notify immediately after becoming the leader.
                 sent_at = None;
                 continue;
             };
@@ -65,13 +64,13 @@ async fn send_watchdog(cluster: &Cluster, parser: &Parser, receiver: &Text) -> a
 
 fn alert(parser: &Parser, receiver: &Text, at: UnixMillis) -> anyhow::Result<StoredAlert> {
     let message =
-        "The alert pipeline works. If this notification stops, check the aggregator cluster.";
+        "The alert pipeline is working. If these notifications stop, check the aggregator cluster.";
     let alert = parser.validate(
         &internal_alert(RULE, Priority::Informational, message, at),
         Sender::cluster(),
     )?;
     Ok(StoredAlert {
-        targets: [Target::alone(receiver.clone())].into(),
+        targets: [Target::ungrouped(receiver.clone())].into(),
         muted_by: None,
         ..alert
     })

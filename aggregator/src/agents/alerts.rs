@@ -8,42 +8,45 @@ use tiercel_state::{
 
 use crate::ingest::Parser;
 
-/// What the cluster reports about a listed agent.
+/// A change in a known agent's status that raises an alert.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Event {
-    /// The agent has ended or hangs, although its node may be running.
+    /// The agent exited or is hung, although its node may be running.
     Offline,
-    /// The whole node has stopped responding, as one does that is switched off.
+    /// The entire node stopped responding, as if it were powered off.
     Unreachable,
-    /// The agent has not come back after a clean shutdown.
+    /// The agent didn't restart after a clean shutdown.
     Stopped,
     Online,
-    /// Kubernetes has removed the node.
+    /// Kubernetes removed the node.
     NodeRemoved,
 }
 
 impl Event {
-    /// Returns the event for a change, if there is one. `known` is the agent before the change, and
-    /// `known.is_notified` means that it was reported as gone.
-    pub(super) fn of(known: &Agent, change: &AgentChange, has_vanished: bool) -> Option<Self> {
+    /// Returns the event for a change, if any.
+    pub(super) fn from_change(
+        previous: &Agent,
+        change: &AgentChange,
+        has_vanished: bool,
+    ) -> Option<Self> {
         match change {
             AgentChange::Missed {
                 was: AgentState::Stopped,
             } => Some(Self::Stopped),
-            // A Kubernetes node that was taken away on purpose is reported as `NodeRemoved`. So one
-            // that just vanishes is reported as `Offline`, which is more severe than `Unreachable`.
-            AgentChange::Missed { .. } if has_vanished && !known.report.is_kubernetes_node => {
+            // Intentionally removed Kubernetes nodes are reported as `NodeRemoved`, so one that
+            // just vanishes gets `Offline`, which is more severe than `Unreachable`.
+            AgentChange::Missed { .. } if has_vanished && !previous.report.is_kubernetes_node => {
                 Some(Self::Unreachable)
             }
             AgentChange::Missed { .. } => Some(Self::Offline),
-            AgentChange::Heartbeat(_) => known.is_notified.then_some(Self::Online),
+            AgentChange::Heartbeat(_) => previous.is_notified.then_some(Self::Online),
             AgentChange::NodeRemoved => Some(Self::NodeRemoved),
             AgentChange::Stopped | AgentChange::Rejected(_) => None,
         }
     }
 }
 
-/// Creates the alerts about agents that go offline or return, and selects their receivers.
+/// Creates and routes alerts for agents that go offline or come back online.
 #[derive(Debug)]
 pub(super) struct AgentAlerts {
     parser: Parser,
@@ -54,18 +57,18 @@ impl AgentAlerts {
         Self { parser }
     }
 
-    /// Returns the alert for an event. `known` is the agent before it.
+    /// Returns the alert for an event.
     pub(super) fn alert_for(
         &self,
         name: &Text,
-        known: &Agent,
+        previous: &Agent,
         event: Event,
         last_heartbeat_at: UnixMillis,
         now: UnixMillis,
     ) -> Option<StoredAlert> {
-        // The alert about the return of an agent names the heartbeat before the gap.
-        let heartbeat = rfc3339(if known.is_notified {
-            known.last_heartbeat_at
+        // When an agent comes back online, report its last heartbeat before the outage.
+        let heartbeat = rfc3339(if previous.is_notified {
+            previous.last_heartbeat_at
         } else {
             last_heartbeat_at
         });
@@ -75,50 +78,51 @@ impl AgentAlerts {
                 "Tiercel internal: agent offline",
                 Priority::Critical,
                 format!(
-                    "Agent {name} is offline: last heartbeat at {heartbeat}, no clean shutdown. Check the node and its \
-                     network."
+                    "Agent {name} is offline and did not shut down cleanly. Its last heartbeat \
+                     was at {heartbeat}. Check the node and its network."
                 ),
             ),
             Event::Unreachable => (
                 "Tiercel internal: node unreachable",
                 Priority::Warning,
                 format!(
-                    "Node {name} has not responded since {heartbeat}: it is switched off or cut off. If it is gone for \
-                     good, run `tiercelctl agents remove {name}`."
+                    "Node {name} has not responded since {heartbeat}. It is powered off or \
+                     disconnected. If it was decommissioned, run `tiercelctl agents remove \
+                     {name}`."
                 ),
             ),
             Event::Stopped => (
                 "Tiercel internal: agent stopped",
                 Priority::Notice,
-                format!("Agent {name} has not restarted after its clean shutdown at {heartbeat}."),
+                format!(
+                    "Agent {name} has not restarted since it shut down cleanly at {heartbeat}."
+                ),
             ),
             Event::Online => (
                 "Tiercel internal: agent online",
                 Priority::Notice,
-                format!("Agent {name} is online again. Its previous heartbeat was at {heartbeat}."),
+                format!("Agent {name} is back online. Its previous heartbeat was at {heartbeat}."),
             ),
             Event::NodeRemoved => (
                 "Tiercel internal: node removed",
                 Priority::Notice,
-                format!(
-                    "Kubernetes has removed node {name}. Its last heartbeat was at {heartbeat}."
-                ),
+                format!("Kubernetes removed node {name}. Its last heartbeat was at {heartbeat}."),
             ),
         };
 
-        let is_fine = matches!(event, Event::Online | Event::NodeRemoved);
+        let is_ok = matches!(event, Event::Online | Event::NodeRemoved);
         let fields = vec![
-            text("agent.boot_id", &known.report.boot_id),
-            text("agent.last_heartbeat_at", &heartbeat),
-            text("agent.name", name),
-            text("agent.version", &known.report.version),
-            text(COMPONENT_STATE_FIELD, if is_fine { "ok" } else { "failed" }),
+            text_field("agent.boot_id", &previous.report.boot_id),
+            text_field("agent.last_heartbeat_at", &heartbeat),
+            text_field("agent.name", name),
+            text_field("agent.version", &previous.report.version),
+            text_field(COMPONENT_STATE_FIELD, if is_ok { "ok" } else { "failed" }),
         ];
-        self.store(name, fields, internal_alert(rule, priority, &message, now))
+        self.to_stored(name, fields, internal_alert(rule, priority, &message, now))
     }
 
-    /// Returns the alert about an agent whose certificate is rejected.
-    pub(super) fn about_rejection(
+    /// Returns the alert for an agent whose certificate was rejected.
+    pub(super) fn rejection_alert(
         &self,
         name: &Text,
         reason: &str,
@@ -127,25 +131,25 @@ impl AgentAlerts {
         let rule = "Tiercel internal: agent rejected";
         let message = format!("Agent {name} cannot deliver its alerts: {reason}.");
         let fields = vec![
-            text("agent.name", name),
-            text(COMPONENT_STATE_FIELD, "failed"),
+            text_field("agent.name", name),
+            text_field(COMPONENT_STATE_FIELD, "failed"),
         ];
-        self.store(
+        self.to_stored(
             name,
             fields,
             internal_alert(rule, Priority::Error, &message, now),
         )
     }
 
-    /// Converts an alert about an agent to its stored form. All alerts about one agent get the same
-    /// origin, so that the return of the agent resolves their incident.
-    fn store(
+    /// Converts an agent alert to its stored form. All alerts for an agent share one origin, so the
+    /// incident resolves when the agent comes back online.
+    fn to_stored(
         &self,
         name: &Text,
         mut fields: Vec<(Text, FieldValue)>,
         alert: Alert,
     ) -> Option<StoredAlert> {
-        fields.push(text("origin.name", "agent"));
+        fields.push(text_field("origin.name", "agent"));
         let alert = Alert {
             hostname: name.clone(),
             fields,
@@ -155,13 +159,13 @@ impl AgentAlerts {
         match self.parser.validate(&alert, Sender::cluster()) {
             Ok(stored) => Some(stored),
             Err(error) => {
-                tracing::error!(%error, agent = &**name, rule = &*alert.rule, "failed to create alert about agent");
+                tracing::error!(%error, agent = &**name, rule = &*alert.rule, "failed to create agent status alert");
                 None
             }
         }
     }
 }
 
-fn text(key: &str, value: &str) -> (Text, FieldValue) {
+fn text_field(key: &str, value: &str) -> (Text, FieldValue) {
     (key.into(), FieldValue::Text(value.into()))
 }

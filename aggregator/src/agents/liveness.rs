@@ -1,6 +1,6 @@
-//! Detects agents that are offline, and decides which heartbeats the leader writes to the log.
+//! Detects offline agents, and decides which heartbeats the leader writes to the log.
 //!
-//! This module does no I/O: time is an argument, and the changes to propose are returned.
+//! This module does no I/O. Callers pass in the time and get back the changes to propose.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -14,54 +14,53 @@ use tiercel_state::{
 
 use super::alerts::{AgentAlerts, Event};
 
-/// How often a heartbeat is written to the log if only the counters of the agent have changed.
-const REFRESH_MS: u64 = 5 * 60_000;
-/// How often a heartbeat is written to the log if the agent drops events, or if its rates are
+/// How often to write a heartbeat to the log if only the agent's counters changed.
+const REFRESH_INTERVAL_MS: u64 = 5 * 60_000;
+/// How often to write a heartbeat to the log if the agent is dropping events or its rates are
 /// unknown.
-const DROPS_MS: u64 = 60_000;
-/// How often a heartbeat is written to the log if more than the counters have changed. The report
-/// can change with every heartbeat, for example if two agents share a certificate.
-const CHANGES_MS: u64 = 10_000;
+const DROPS_INTERVAL_MS: u64 = 60_000;
+/// How often to write a heartbeat to the log if anything else changed. The report can change with
+/// every heartbeat, for example if two agents share a certificate.
+const CHANGES_INTERVAL_MS: u64 = 10_000;
 
-/// The longest normal gap between two checks. A longer gap means that this node was not the leader,
-/// had no quorum or was suspended, so the timeout starts again for every agent. Otherwise an outage
-/// of the cluster would make agents look offline.
+/// The longest normal gap between checks. A longer gap means this member wasn't the leader, had no
+/// quorum or was suspended, so every agent's timeout restarts. This keeps a cluster outage from
+/// making agents look offline.
 const GAP_MAX: Duration = Duration::from_secs(10);
 
-/// An agent is listed as rejected when it has been rejected for this long. One that returns with an
-/// expired certificate is rejected for a moment, until it has renewed it.
+/// How long rejections must persist before an agent is listed as rejected. An agent that reconnects
+/// with an expired certificate is rejected briefly while it renews.
 const REJECTED_AFTER: Duration = Duration::from_secs(10);
-/// Rejections that are further apart are unrelated: an agent tries at least every 30 s.
-const REJECTIONS_APART_MAX: Duration = Duration::from_secs(90);
+/// Agents retry at least every 30 seconds, so rejections farther apart than this are unrelated.
+const REJECTION_GAP_MAX: Duration = Duration::from_secs(90);
 
-/// The same time on two clocks.
+/// The current time on both clocks.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Now {
-    /// Monotonic clock of this process.
-    pub(super) here: Instant,
-    /// Clock of the Raft log.
-    pub(super) log: UnixMillis,
+    /// The local monotonic clock.
+    pub(super) local: Instant,
+    /// Cluster time, as used in the Raft log.
+    pub(super) cluster: UnixMillis,
 }
 
 /// The leader's record of heartbeats.
 #[derive(Debug)]
 pub(super) struct LivenessTracker {
-    /// Since when this node has checked the agents without a gap. No timeout starts earlier.
+    /// When the current run of uninterrupted checks started. No timeout starts earlier.
     since: Instant,
     checked_at: Option<Instant>,
-    /// The last heartbeat of each agent that the leader watches: new agents, and agents in the
-    /// replicated state that were not yet reported as gone. The value is `None` until this leader
-    /// receives a heartbeat of the agent.
+    /// The last heartbeat from each watched agent, or `None` if this leader hasn't received one
+    /// yet. Covers new agents, and known agents that haven't been reported missing.
     heartbeats: BTreeMap<Text, Option<LastHeartbeat>>,
     rejections: BTreeMap<Text, Rejections>,
 }
 
-/// The recent attempts of an agent whose certificate is rejected.
+/// Recent connection attempts by an agent whose certificate is being rejected.
 #[derive(Debug)]
 struct Rejections {
     first_at: Instant,
     last_at: Instant,
-    /// The failed component that says why the last attempt was rejected.
+    /// The failed component, which carries the latest rejection reason.
     component: Component,
 }
 
@@ -83,14 +82,14 @@ impl LivenessTracker {
         }
     }
 
-    /// Removes all heartbeats, because another node is the leader.
+    /// Clears all state. Called when another member is the leader.
     pub(super) fn reset(&mut self) {
         self.heartbeats.clear();
         self.rejections.clear();
         self.checked_at = None;
     }
 
-    /// Keeps the newest heartbeat of each agent.
+    /// Keeps the newest heartbeat from each agent.
     pub(super) fn record(&mut self, heartbeats: Vec<HeartbeatReport>, now: Instant) {
         for heartbeat in heartbeats {
             let age = Duration::from_millis(heartbeat.ago_ms);
@@ -108,9 +107,9 @@ impl LivenessTracker {
             }
 
             self.rejections.remove(&heartbeat.agent);
-            let known = self.heartbeats.entry(heartbeat.agent).or_default();
-            if known.as_ref().is_none_or(|known| known.at <= at) {
-                *known = Some(LastHeartbeat {
+            let slot = self.heartbeats.entry(heartbeat.agent).or_default();
+            if slot.as_ref().is_none_or(|last| last.at <= at) {
+                *slot = Some(LastHeartbeat {
                     at,
                     report: heartbeat.report,
                     presence: heartbeat.presence,
@@ -119,9 +118,8 @@ impl LivenessTracker {
         }
     }
 
-    /// Returns the changes of agents that the log does not contain yet. Each check returns them
-    /// again until they are committed. An agent is offline after `offline_after` without a
-    /// heartbeat.
+    /// Returns the agent updates that aren't in the log yet. Every check returns them until they
+    /// are committed. An agent is offline after `offline_after` without a heartbeat.
     pub(super) fn check(
         &mut self,
         agents: &Agents,
@@ -129,30 +127,27 @@ impl LivenessTracker {
         now: Now,
         alerts: &AgentAlerts,
     ) -> Vec<AgentUpdate> {
-        // After a long gap between checks, this node may have missed heartbeats, for example
-        // because it was not the leader. `now.here` is the local clock, `now.log` that of the log.
-        let previous_check = self.checked_at.replace(now.here);
-        if previous_check.is_none_or(|at| now.here.saturating_duration_since(at) > GAP_MAX) {
-            self.restart_timeouts(agents, now.here);
+        // After a long gap between checks, this member may have missed heartbeats.
+        let previous_check = self.checked_at.replace(now.local);
+        if previous_check.is_none_or(|at| now.local.saturating_duration_since(at) > GAP_MAX) {
+            self.restart_timeouts(agents, now.local);
         }
 
-        // This pass collects the updates, and forgets the agents that need no more watching.
-        // `known` is what the replicated state has about an agent, and `last` is the last heartbeat
-        // that this leader has received from it, if any.
+        // Collect updates and drop agents that no longer need watching. `known` comes from the
+        // replicated state, and `last` from this leader's memory.
         let mut updates = Vec::new();
         let watched_since = self.since;
         self.heartbeats.retain(|name, last| {
             let known = agents.get(name);
 
-            // The timeout never starts before this leader began to watch the agents.
+            // The timeout never starts before this leader started watching.
             let last_seen = last
                 .as_ref()
                 .map_or(watched_since, |last| last.at.max(watched_since));
-            let is_missed = now.here.saturating_duration_since(last_seen) >= offline_after;
+            let has_timed_out = now.local.saturating_duration_since(last_seen) >= offline_after;
 
-            // `is_notified` means that receivers were already notified that the agent is gone.
             let is_removed_or_reported = known.is_none_or(|known| known.is_notified);
-            if is_missed && is_removed_or_reported {
+            if has_timed_out && is_removed_or_reported {
                 return false;
             }
 
@@ -161,11 +156,10 @@ impl LivenessTracker {
             let has_vanished = presence == Some(&Presence::Vanished);
 
             let change = match (last.as_ref(), known) {
-                (_, Some(known)) if is_missed => Some(AgentChange::Missed { was: known.state }),
+                (_, Some(known)) if has_timed_out => Some(AgentChange::Missed { was: known.state }),
                 (Some(_), Some(known)) if is_stopping => {
                     (known.state == AgentState::Connected).then_some(AgentChange::Stopped)
                 }
-                // Not every heartbeat is written to the log: `is_due` limits how often.
                 (Some(last), known) if !is_stopping && !has_vanished => {
                     is_due(last, known, now).then(|| AgentChange::Heartbeat(last.report.clone()))
                 }
@@ -174,12 +168,12 @@ impl LivenessTracker {
 
             if let Some(change) = change {
                 let committed_at = known.map_or(UnixMillis(0), |known| known.last_heartbeat_at);
-                let last_heartbeat_at = last
-                    .as_ref()
-                    .map_or(committed_at, |last| last.log_time(now).max(committed_at));
+                let last_heartbeat_at = last.as_ref().map_or(committed_at, |last| {
+                    last.cluster_time(now).max(committed_at)
+                });
                 let alert = known.and_then(|known| {
-                    let event = Event::of(known, &change, has_vanished)?;
-                    alerts.alert_for(name, known, event, last_heartbeat_at, now.log)
+                    let event = Event::from_change(known, &change, has_vanished)?;
+                    alerts.alert_for(name, known, event, last_heartbeat_at, now.cluster)
                 });
                 updates.push(AgentUpdate {
                     agent: name.clone(),
@@ -189,38 +183,39 @@ impl LivenessTracker {
                 });
             }
 
-            // Forget a new agent if the replicated state has no room for it. Otherwise every check
-            // would propose that agent again.
-            known.is_some() || !agents.are_full()
+            // Drop a new agent if the replicated state has no room for it, or every check would
+            // propose it again.
+            known.is_some() || !agents.is_full()
         });
 
         updates.extend(self.check_rejections(agents, now, alerts));
         updates
     }
 
-    /// Returns the changes for agents that have been rejected for a while.
+    /// Returns updates for agents that keep being rejected.
     fn check_rejections(
         &mut self,
         agents: &Agents,
         now: Now,
         alerts: &AgentAlerts,
     ) -> Vec<AgentUpdate> {
-        // Rejections from before the removal of an agent must not list it again.
+        // Rejections that predate an agent's removal must not add it back.
         self.rejections.retain(|name, rejections| {
-            let age = |at| now.here.saturating_duration_since(at);
-            let is_before =
-                |removed_at: UnixMillis| now.log <= removed_at.plus(age(rejections.first_at));
-            age(rejections.last_at) < REJECTIONS_APART_MAX
-                && !agents.removed_at(name).is_some_and(is_before)
+            let age = |at| now.local.saturating_duration_since(at);
+            let predates_removal =
+                |removed_at: UnixMillis| now.cluster <= removed_at.plus(age(rejections.first_at));
+            age(rejections.last_at) < REJECTION_GAP_MAX
+                && !agents.removed_at(name).is_some_and(predates_removal)
         });
 
         let mut updates = Vec::new();
         for (name, rejections) in &self.rejections {
-            // A connected agent has another certificate, and the rejected one is that of a thief.
+            // If the agent is connected, it has a different certificate and the rejected one was
+            // stolen.
             let is_due = match agents.get(name) {
-                None => !agents.are_full(),
+                None => !agents.is_full(),
                 Some(known) if known.state == AgentState::Rejected => {
-                    now.log.since_ms(known.last_heartbeat_at) >= REFRESH_MS
+                    now.cluster.since_ms(known.last_heartbeat_at) >= REFRESH_INTERVAL_MS
                 }
                 Some(known) => known.state != AgentState::Connected,
             };
@@ -230,15 +225,15 @@ impl LivenessTracker {
 
             updates.push(AgentUpdate {
                 agent: name.clone(),
-                last_heartbeat_at: now.log,
+                last_heartbeat_at: now.cluster,
                 change: AgentChange::Rejected(rejections.component.clone()),
-                alert: alerts.about_rejection(name, &rejections.component.reason, now.log),
+                alert: alerts.rejection_alert(name, &rejections.component.reason, now.cluster),
             });
         }
         updates
     }
 
-    /// Gives every agent that was not yet reported as gone a full timeout, starting now.
+    /// Restarts the timeout for every agent that hasn't been reported missing.
     fn restart_timeouts(&mut self, agents: &Agents, now: Instant) {
         self.since = now;
         for (name, agent) in agents.iter() {
@@ -250,19 +245,18 @@ impl LivenessTracker {
 }
 
 impl LastHeartbeat {
-    /// Returns the time of this heartbeat on the clock of the Raft log.
-    fn log_time(&self, now: Now) -> UnixMillis {
-        let ago = u64::try_from(now.here.saturating_duration_since(self.at).as_millis())
+    /// Returns this heartbeat's timestamp in cluster time.
+    fn cluster_time(&self, now: Now) -> UnixMillis {
+        let age_ms = u64::try_from(now.local.saturating_duration_since(self.at).as_millis())
             .unwrap_or(u64::MAX);
-        UnixMillis(now.log.0.saturating_sub(ago))
+        UnixMillis(now.cluster.0.saturating_sub(age_ms))
     }
 }
 
-/// Whether the heartbeat must be written to the log. A heartbeat that is older than the one in the
-/// log is never written.
+/// Whether to write the heartbeat to the log. Always false if the log has a newer one.
 fn is_due(last: &LastHeartbeat, known: Option<&Agent>, now: Now) -> bool {
     let Some(known) = known else { return true };
-    let passed_ms = last.log_time(now).since_ms(known.last_heartbeat_at);
+    let elapsed_ms = last.cluster_time(now).since_ms(known.last_heartbeat_at);
     let old = &known.report;
     let new = &last.report;
 
@@ -274,19 +268,19 @@ fn is_due(last: &LastHeartbeat, known: Option<&Agent>, now: Now) -> bool {
         ..new.clone()
     };
     let has_other_changes = with_old_counters != *old;
-    let has_returned = known.state != AgentState::Connected && passed_ms > 0;
+    let has_returned = known.state != AgentState::Connected && elapsed_ms > 0;
     let needs_new_rates = old.dropped != new.dropped || known.rates.is_none();
 
-    // The first heartbeat of an agent precedes the description of its rules.
+    // An agent's first heartbeat arrives before its rule descriptions.
     let has_first_rules = old.rules_description_sha256.is_empty()
         && !new.rules_description_sha256.is_empty()
-        && passed_ms > 0;
+        && elapsed_ms > 0;
 
     has_returned
         || has_first_rules
-        || passed_ms >= REFRESH_MS
-        || (passed_ms >= DROPS_MS && needs_new_rates)
-        || (passed_ms >= CHANGES_MS && has_other_changes)
+        || elapsed_ms >= REFRESH_INTERVAL_MS
+        || (elapsed_ms >= DROPS_INTERVAL_MS && needs_new_rates)
+        || (elapsed_ms >= CHANGES_INTERVAL_MS && has_other_changes)
 }
 
 #[cfg(test)]
@@ -319,8 +313,8 @@ mod tests {
 
         fn now(&self, second: u64) -> Now {
             Now {
-                here: self.start + Duration::from_secs(second),
-                log: UnixMillis((1_000 + second) * 1_000),
+                local: self.start + Duration::from_secs(second),
+                cluster: UnixMillis((1_000 + second) * 1_000),
             }
         }
 
@@ -336,11 +330,12 @@ mod tests {
                 presence,
                 address: None,
             };
-            self.liveness.record(vec![heartbeat], self.now(second).here);
+            self.liveness
+                .record(vec![heartbeat], self.now(second).local);
         }
 
-        /// Runs a check at this second and commits its changes. Describes each change as `AGENT
-        /// CHANGE`, followed by the end of the rule name if the change raises an alert.
+        /// Runs a check at `second` and commits the updates. Formats each as `AGENT CHANGE`,
+        /// followed by the rule name's suffix if it raises an alert.
         fn check(&mut self, second: u64) -> Vec<String> {
             let now = self.now(second);
             let updates =
@@ -354,15 +349,19 @@ mod tests {
                     AgentChange::Rejected(_) => "rejected",
                     AgentChange::NodeRemoved => "removed",
                 };
-                let rule_end = update
+                let rule_suffix = update
                     .alert
                     .as_ref()
                     .map(|alert| format!(": {}", alert.rule.rsplit(": ").next().unwrap()));
-                format!("{} {change}{}", update.agent, rule_end.unwrap_or_default())
+                format!(
+                    "{} {change}{}",
+                    update.agent,
+                    rule_suffix.unwrap_or_default()
+                )
             };
             let descriptions = updates.iter().map(describe).collect();
 
-            // The command needs a policy, whose values do not matter here.
+            // The policy values don't matter here.
             let policy = Policy {
                 dedup_window_ms: 1,
                 rule_rate_per_minute: 9,
@@ -370,7 +369,7 @@ mod tests {
                 summary_interval_ms: 1_000,
             };
             self.state.apply(Command::UpdateAgents(AgentUpdates {
-                at: now.log,
+                at: now.cluster,
                 policy,
                 updates,
             }));
@@ -384,7 +383,7 @@ mod tests {
     }
 
     #[test]
-    fn first_rules_of_an_agent_are_written_at_once_and_further_ones_are_delayed() {
+    fn first_rule_digest_is_written_immediately_and_later_ones_are_throttled() {
         let mut fixture = Fixture::new();
         let mut report_rules = |second: u64, sha256: &str| {
             let heartbeat = HeartbeatReport {
@@ -397,7 +396,7 @@ mod tests {
                 presence: Presence::Running,
                 address: None,
             };
-            let now = fixture.now(second).here;
+            let now = fixture.now(second).local;
             fixture.liveness.record(vec![heartbeat], now);
             fixture.check(second)
         };
@@ -422,7 +421,7 @@ mod tests {
     }
 
     #[test]
-    fn node_that_has_vanished_differs_from_an_agent_that_was_killed() {
+    fn distinguishes_unreachable_node_from_killed_agent() {
         let mut fixture = Fixture::new();
         fixture.record(0, "web-1", Presence::Running);
         fixture.record(0, "web-2", Presence::Running);
@@ -437,13 +436,13 @@ mod tests {
     }
 
     #[test]
-    fn repeated_rejections_are_one_change() {
+    fn repeated_rejections_are_reported_once() {
         let mut fixture = Fixture::new();
         let mut changes = Vec::new();
         let reason = Component {
             name: "certificate".to_owned(),
             state: tiercel_health::State::Failed,
-            reason: "it has expired".to_owned(),
+            reason: "certificate has expired".to_owned(),
             since_ms: 0,
         };
         for second in 0..240 {
@@ -454,7 +453,7 @@ mod tests {
     }
 
     #[test]
-    fn heartbeats_are_logged_every_five_minutes() {
+    fn heartbeats_are_committed_every_five_minutes() {
         let mut fixture = Fixture::new();
         let mut entries = 0;
         for second in (0..3_600).step_by(10) {
@@ -463,7 +462,7 @@ mod tests {
         }
         assert_eq!(
             entries, 13,
-            "one after a minute, for the event rates, then one in five minutes"
+            "expected one after a minute for the event rates, then one every five minutes"
         );
     }
 
@@ -487,7 +486,7 @@ mod tests {
     }
 
     #[test]
-    fn outage_of_the_cluster_does_not_make_agents_offline() {
+    fn cluster_outage_does_not_mark_agents_offline() {
         let mut fixture = Fixture::new();
         fixture.record(0, "web-1", Presence::Running);
         fixture.check_until(0..=50);

@@ -1,8 +1,8 @@
-//! Connection state of the agents, and alerts about agents that are offline or have other rules.
+//! Tracks agent connection state, and raises alerts when an agent goes offline or its rules drift.
 //!
-//! Every member collects the heartbeats of its agents and forwards them to the leader each second.
-//! The leader keeps them in memory and writes only changes to the log, together with the alert for
-//! receivers.
+//! Each member collects heartbeats from its agents and forwards them to the leader every second.
+//! The leader keeps them in memory and writes only changes to the log, along with any resulting
+//! alert.
 
 mod alerts;
 mod liveness;

@@ -1,11 +1,11 @@
-//! The periodic task: followers forward heartbeats to the leader, the leader commits changes of
-//! agents.
+//! The periodic heartbeat task. Followers forward heartbeats to the leader, which commits agent
+//! updates.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use tiercel_api::AgentCa;
-use tiercel_raft::{Cluster, Member, NodeId, ProposeError};
+use tiercel_raft::{Cluster, Member, MemberId, ProposeError};
 use tiercel_state::{AgentChange, AgentState, AgentUpdate, AgentUpdates, Command};
 use tokio_util::sync::CancellationToken;
 use tracing::debug;
@@ -15,21 +15,20 @@ use super::liveness::{LivenessTracker, Now};
 use super::removed_nodes;
 use crate::ingest::AlertSubmitter;
 
-/// How often heartbeats are forwarded to the leader, or checked by it.
-const ROUND_INTERVAL: Duration = Duration::from_secs(1);
+/// How often followers forward heartbeats and the leader checks them.
+const TICK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// How often Kubernetes is asked about the nodes of offline agents. It can take minutes to delete the
-/// node of a machine that is gone.
-const NODES_INTERVAL: Duration = Duration::from_secs(30);
+/// How often to query Kubernetes for offline agents' nodes. Kubernetes can take minutes to delete a
+/// node after its machine is gone.
+const NODE_CHECK_INTERVAL: Duration = Duration::from_secs(30);
 
-/// Limit for heartbeats in one request to the leader. At their maximum size they fit into one
-/// message.
+/// Maximum heartbeats per request to the leader, chosen so that they always fit in one message.
 const HEARTBEATS_MAX: usize = 600;
 
-/// Limit for changes of agents in one log entry, so that the entry fits into one message.
+/// Maximum agent updates per log entry, chosen so that the entry fits in one message.
 const UPDATES_MAX: usize = 300;
 
-/// Monitors agents until `stop` is cancelled. Must be called inside a tokio runtime.
+/// Monitors agents until `stop` is canceled. Must be called inside a tokio runtime.
 pub fn start(
     cluster: Cluster,
     submitter: AlertSubmitter,
@@ -52,31 +51,30 @@ struct AgentMonitor {
     submitter: AlertSubmitter,
     liveness: LivenessTracker,
     alerts: AgentAlerts,
-    /// The CA for agents. It has the client for the Kubernetes API, if nodes join through
-    /// Kubernetes.
+    /// The agent CA, which holds the Kubernetes API client if agents enroll through Kubernetes.
     agent_ca: Option<Arc<AgentCa>>,
     nodes_checked_at: Instant,
 }
 
 impl AgentMonitor {
     async fn run(mut self, stop: CancellationToken) {
-        let mut interval = tokio::time::interval(ROUND_INTERVAL);
+        let mut interval = tokio::time::interval(TICK_INTERVAL);
         interval.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         loop {
             tokio::select! {
                 _ = interval.tick() => {}
                 () = stop.cancelled() => break,
             }
-            if let Err(error) = self.round().await {
-                // The next round reports the same changes again.
+            if let Err(error) = self.tick().await {
+                // The next tick reports the same changes again.
                 debug!(%error, "failed to report heartbeats, retrying");
             }
         }
     }
 
-    async fn round(&mut self) -> Result<(), ProposeError> {
-        match self.cluster.leads() {
-            Ok(_) => self.lead().await,
+    async fn tick(&mut self) -> Result<(), ProposeError> {
+        match self.cluster.ensure_leader() {
+            Ok(_) => self.commit_updates().await,
             Err(ProposeError::NotLeader {
                 leader: Some(leader),
             }) => {
@@ -87,8 +85,8 @@ impl AgentMonitor {
         }
     }
 
-    /// Forwards heartbeats to the leader. Heartbeats that could not be sent are kept.
-    async fn forward(&self, leader: &(NodeId, Member)) -> Result<(), ProposeError> {
+    /// Forwards heartbeats to the leader, requeuing any that can't be sent.
+    async fn forward(&self, leader: &(MemberId, Member)) -> Result<(), ProposeError> {
         let buffer = self.submitter.heartbeats();
         loop {
             let taken_at = Instant::now();
@@ -109,18 +107,18 @@ impl AgentMonitor {
         }
     }
 
-    /// As the leader, evaluates the collected heartbeats and commits the changes of agents.
-    async fn lead(&mut self) -> Result<(), ProposeError> {
+    /// Evaluates the collected heartbeats and commits agent updates. Runs on the leader.
+    async fn commit_updates(&mut self) -> Result<(), ProposeError> {
         let now = Now {
-            here: Instant::now(),
-            log: self.cluster.now(),
+            local: Instant::now(),
+            cluster: self.cluster.now(),
         };
         let buffer = self.submitter.heartbeats();
 
-        // The buffer also tracks how long this node has been without a leader, so reset that time.
-        buffer.reached_leader(now.here);
-        let heartbeats = buffer.take(usize::MAX, now.here);
-        self.liveness.record(heartbeats, now.here);
+        // Reset the buffer's record of how long this member has been without a leader.
+        buffer.reached_leader(now.local);
+        let heartbeats = buffer.take(usize::MAX, now.local);
+        self.liveness.record(heartbeats, now.local);
 
         let config = self.submitter.parser().config().get();
         let offline_after = config.agents_offline_after;
@@ -146,7 +144,7 @@ impl AgentMonitor {
         Ok(())
     }
 
-    /// Removes the missing agents whose nodes Kubernetes has removed, instead of reporting them.
+    /// Marks missing agents as removed instead of offline if Kubernetes has deleted their nodes.
     async fn add_removed_nodes(&mut self, updates: &mut Vec<AgentUpdate>) {
         let Some(kubernetes) = self.agent_ca.as_deref().and_then(AgentCa::kubernetes) else {
             return;
@@ -158,17 +156,17 @@ impl AgentMonitor {
         let mut missing = Vec::from_iter(missed.map(|update| update.agent.clone()));
         self.cluster.read(|state| {
             let agents = state.agents();
-            if self.nodes_checked_at.elapsed() >= NODES_INTERVAL {
+            if self.nodes_checked_at.elapsed() >= NODE_CHECK_INTERVAL {
                 self.nodes_checked_at = Instant::now();
-                let offline = agents.iter().filter(|(_, it)| {
-                    [AgentState::Offline, AgentState::Rejected].contains(&it.state)
+                let offline = agents.iter().filter(|(_, agent)| {
+                    [AgentState::Offline, AgentState::Rejected].contains(&agent.state)
                 });
                 missing.extend(offline.map(|(name, _)| name.clone()));
             }
             missing.retain(|name| {
                 agents
                     .get(name)
-                    .is_some_and(|it| it.report.is_kubernetes_node)
+                    .is_some_and(|agent| agent.report.is_kubernetes_node)
             });
         });
 
@@ -177,18 +175,18 @@ impl AgentMonitor {
 
         let now = self.cluster.now();
         for name in removed {
-            let Some(known) = self
+            let Some(previous) = self
                 .cluster
                 .read(|state| state.agents().get(&name).cloned())
             else {
                 continue;
             };
-            let last_heartbeat_at = known.last_heartbeat_at;
+            let last_heartbeat_at = previous.last_heartbeat_at;
             let event = Event::NodeRemoved;
             updates.push(AgentUpdate {
                 alert: self
                     .alerts
-                    .alert_for(&name, &known, event, last_heartbeat_at, now),
+                    .alert_for(&name, &previous, event, last_heartbeat_at, now),
                 agent: name,
                 last_heartbeat_at,
                 change: AgentChange::NodeRemoved,

@@ -1,4 +1,5 @@
-//! Asks Kubernetes which nodes of missing agents have been removed, for example by an autoscaler.
+//! Queries Kubernetes to find out whether a missing agent's node was removed, for example by an
+//! autoscaler.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -8,14 +9,14 @@ use tiercel_alert::Text;
 use tiercel_api::Kubernetes;
 use tracing::warn;
 
-/// How long the alerts about missing agents may wait for Kubernetes.
+/// How long to hold back missing-agent alerts while waiting for Kubernetes.
 const TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Limit for concurrent requests to the API server.
+/// Maximum number of concurrent requests to the API server.
 const REQUESTS_MAX: usize = 16;
 
-/// Returns those of the nodes that Kubernetes has removed or is removing. A node about which it says
-/// nothing in time counts as present.
+/// Returns the nodes that Kubernetes has removed or is removing. If a query fails or times out, the
+/// node is assumed to exist.
 pub(super) async fn find(kubernetes: &Kubernetes, nodes: Vec<Text>) -> BTreeSet<Text> {
     futures::stream::iter(nodes)
         .map(|node| async move {
@@ -25,7 +26,7 @@ pub(super) async fn find(kubernetes: &Kubernetes, nodes: Vec<Text>) -> BTreeSet<
                     warn!(
                         error = format!("{error:#}"),
                         node = &*node,
-                        "failed to ask Kubernetes about a node"
+                        "failed to query Kubernetes node"
                     );
                     None
                 }

@@ -1,8 +1,10 @@
-//! Reports an agent that once shared its rules with other agents, and now differs from all of them.
+//! Reports an agent that used to have the same rules as other agents, but now differs from all of
+//! them.
 //!
-//! Pools of nodes have different rules on purpose. So an agent is not compared with the majority,
-//! but with its companion: another agent that had the same rules before. Every member tracks the
-//! replicated digests of the rules, so that a new leader can continue.
+//! Pools have different rules by design, so comparing against the majority wouldn't work. Instead,
+//! each agent is compared with a companion: another agent that previously had the same rules. Every
+//! member tracks the replicated rule digests, so a new leader can pick up where the old one left
+//! off.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -17,16 +19,15 @@ use crate::ingest::{MemorySpool, Parser};
 
 const RULE: &str = "Tiercel internal: agent rules differ";
 
-/// How long an agent may be the only one with its rules. That is normal for the first and the last
-/// node of a rollout.
+/// How long an agent may have a unique ruleset, which is normal for the first and last nodes in a
+/// rollout.
 pub const RULE_DRIFT_GRACE: Duration = Duration::from_mins(5);
 
-/// Number of comparisons within the grace period. More would not help: the digest of an agent is
-/// replicated at most every 10 s.
-const CHECKS: u32 = 30;
+/// More frequent checks wouldn't help, since an agent's digest is replicated at most every 10
+/// seconds.
+const CHECKS_PER_GRACE_PERIOD: u32 = 30;
 
-/// Compares the rules of the agents until `stop` is cancelled. Must be called inside a tokio
-/// runtime.
+/// Checks for rule drift until `stop` is canceled. Must be called inside a tokio runtime.
 pub fn report_rule_drift(
     cluster: Cluster,
     parser: Parser,
@@ -37,14 +38,17 @@ pub fn report_rule_drift(
     tokio::spawn(stop.run_until_cancelled_owned(async move {
         let mut drift = RuleDrift::default();
         loop {
-            tokio::time::sleep(grace / CHECKS).await;
+            tokio::time::sleep(grace / CHECKS_PER_GRACE_PERIOD).await;
             let outliers = cluster.read(|state| drift.check(state, grace, Instant::now()));
-            for outlier in outliers.into_iter().filter(|_| cluster.leads().is_ok()) {
+            for outlier in outliers
+                .into_iter()
+                .filter(|_| cluster.ensure_leader().is_ok())
+            {
                 match raise(&outlier.alert(cluster.now()), &parser, &spool).await {
                     Ok(()) => drift.set_reported(&outlier.name),
                     Err(error) => tracing::warn!(
                         %error,
-                        "failed to report an agent with other rules, retrying"
+                        "failed to report rule drift, retrying"
                     ),
                 }
             }
@@ -57,7 +61,7 @@ async fn raise(alert: &Alert, parser: &Parser, spool: &MemorySpool) -> anyhow::R
     Ok(spool.store(vec![stored]).await?)
 }
 
-/// The companion of each listed agent, by the name of the agent.
+/// Each agent's companion, keyed by agent name.
 #[derive(Debug, Default)]
 struct RuleDrift(BTreeMap<Text, Companion>);
 
@@ -65,11 +69,11 @@ struct RuleDrift(BTreeMap<Text, Companion>);
 #[derive(Debug)]
 struct Companion {
     name: Text,
-    /// The last time at which the given agent was not an outlier.
-    agreed_at: Instant,
+    /// The last time the agent wasn't an outlier.
+    last_matched_at: Instant,
 }
 
-/// An agent whose rules no other agent has, while its companion still shares its rules with others.
+/// An agent with a unique ruleset whose companion still matches other agents.
 #[derive(Debug)]
 struct Outlier {
     name: Text,
@@ -79,14 +83,13 @@ struct Outlier {
 }
 
 impl RuleDrift {
-    /// Returns the agents that have been outliers for the grace period. `self.0` has the companion
-    /// of each agent: another agent that last had the same rules. The caller removes the entry of
-    /// an agent that it has reported, so that the agent is not returned again.
+    /// Returns the agents that have been outliers for the entire grace period. Each is returned
+    /// until the caller marks it as reported.
     fn check(&mut self, state: &State, grace: Duration, now: Instant) -> Vec<Outlier> {
         let agents = state.agents();
         self.0.retain(|name, _| agents.get(name).is_some());
 
-        // Agents with the same digest of their rules become companions of each other.
+        // Agents with the same rule digest become companions.
         let by_digest = connected_agents_by_digest(state);
         for names in by_digest.values().filter(|names| names.len() > 1) {
             self.pair_up(names, now);
@@ -97,27 +100,27 @@ impl RuleDrift {
                 .get(&agent.report.rules_sha256)
                 .map_or(0, Vec::len)
         };
-        let bundle_of = |name: &str| state.rule_bundles().report_of(name).assigned;
+        let assigned_bundle = |name: &str| state.rule_bundles().agent_report(name).assigned;
 
-        // An agent drifts if it is alone with its rules, while its companion has the same bundle
-        // assigned and still shares its rules with others.
+        // An agent has drifted if its ruleset is unique, while its companion is assigned the same
+        // bundle and still matches other agents.
         let mut outliers = Vec::new();
         for (name, companion) in &mut self.0 {
             let pair = agents.get(name).zip(agents.get(&companion.name));
             let drifting_pair = pair.filter(|(agent, other)| {
-                bundle_of(name) == bundle_of(&companion.name)
+                assigned_bundle(name) == assigned_bundle(&companion.name)
                     && count_with_same_rules(agent) == 1
                     && count_with_same_rules(other) > 1
                     && are_connected_with_same_version(agent, other)
             });
 
-            // The grace period counts from the last check at which the agent did not drift.
+            // The grace period runs from the last check that found no drift.
             let Some((agent, other)) = drifting_pair else {
-                companion.agreed_at = now;
+                companion.last_matched_at = now;
                 continue;
             };
 
-            if now >= companion.agreed_at + grace {
+            if now >= companion.last_matched_at + grace {
                 outliers.push(Outlier {
                     name: name.clone(),
                     sha256: agent.report.rules_sha256.clone(),
@@ -135,7 +138,7 @@ impl RuleDrift {
         for (name, next) in names.iter().zip(names.iter().cycle().skip(1)) {
             let companion = Companion {
                 name: Text::clone(next),
-                agreed_at: now,
+                last_matched_at: now,
             };
             self.0.insert(Text::clone(name), companion);
         }
@@ -146,12 +149,12 @@ impl RuleDrift {
     }
 }
 
-/// Returns the names of the connected agents, grouped by the digest of their rules.
+/// Groups the connected agents' names by rule digest.
 fn connected_agents_by_digest(state: &State) -> BTreeMap<&Text, Vec<&Text>> {
     let mut by_digest: BTreeMap<&Text, Vec<&Text>> = BTreeMap::new();
     for (name, agent) in state.agents().iter() {
         let digest = &agent.report.rules_sha256;
-        // An agent has no digest in its first second.
+        // An agent has no digest for the first second after it starts.
         if agent.state == AgentState::Connected && !digest.is_empty() {
             by_digest.entry(digest).or_default().push(name);
         }
@@ -159,8 +162,7 @@ fn connected_agents_by_digest(state: &State) -> BTreeMap<&Text, Vec<&Text>> {
     by_digest
 }
 
-/// Returns whether the rules of two agents can be compared: both are connected and have the same
-/// version. Each version has its own default rules.
+/// Rules are only comparable within a version, because each version has its own default rules.
 fn are_connected_with_same_version(agent: &Agent, other: &Agent) -> bool {
     agent.state == AgentState::Connected
         && other.state == AgentState::Connected
@@ -168,7 +170,7 @@ fn are_connected_with_same_version(agent: &Agent, other: &Agent) -> bool {
 }
 
 impl Outlier {
-    /// Returns the internal alert that reports this agent, whose rules differ from all others.
+    /// Returns the internal alert for this outlier.
     fn alert(&self, now: UnixMillis) -> Alert {
         let Self {
             name,
@@ -177,8 +179,8 @@ impl Outlier {
             expected_sha256,
         } = self;
         let message = format!(
-            "Agent {name} had the same rules as {companion}, and now differs from all agents. `tiercelctl rules list` \
-             shows the difference."
+            "Agent {name} used to have the same rules as {companion}, but now differs from every \
+             other agent. Run `tiercelctl rules list` to see the difference."
         );
 
         let fields = [
@@ -208,10 +210,11 @@ mod tests {
 
     use super::*;
 
-    /// Plays a history of heartbeats, and returns the agents reported for drift as `web-N@MINUTE`.
-    /// Each word of `minutes` is one minute. Its Nth character, from 0, is the digest of the rules
-    /// of agent `web-N`. An upper-case letter also means a new version of the agent, `-` means that
-    /// it has stopped, and `1` means that it has its own rule bundle.
+    /// Replays a heartbeat timeline and returns the drifted agents as `web-N@MINUTE`.
+    ///
+    /// Each word in `minutes` is one minute, and the character at index N is `web-N`'s rule digest.
+    /// An uppercase letter also implies a new agent version, `-` is a stopped agent, and `1` is an
+    /// agent with its own bundle.
     fn reported(minutes: &str) -> String {
         let (mut state, mut drift, start) =
             (State::default(), RuleDrift::default(), Instant::now());
@@ -219,7 +222,7 @@ mod tests {
         for (minute, digests) in (0..).zip(minutes.split(' ')) {
             let at = UnixMillis(minute * 60_000);
 
-            // The version is "true" or "false": it only matters whether two versions are equal.
+            // Only version equality matters, so "true" and "false" will do.
             let update = |(agent, digest): (usize, char)| {
                 let (version, rules_sha256) = (
                     digest.is_uppercase().to_string().into(),
@@ -243,7 +246,7 @@ mod tests {
                 }
             };
 
-            // The command needs a policy, whose values do not matter here.
+            // The policy values don't matter here.
             let policy = Policy {
                 dedup_window_ms: 1,
                 rule_rate_per_minute: 9,
@@ -278,22 +281,18 @@ mod tests {
     }
 
     #[test]
-    fn agent_that_leaves_its_pool_is_reported_once() {
+    fn agent_that_drifts_from_its_pool_is_reported_once() {
         assert_eq!(reported("aaa axa axa axa"), "web-1@2");
-        assert_eq!(
-            reported("aaa bba bba"),
-            "web-2@2",
-            "it has missed an update"
-        );
+        assert_eq!(reported("aaa bba bba"), "web-2@2", "missed an update");
         assert_eq!(
             reported("aaaabbb aaaaxbb aaaaybb"),
             "web-4@2",
-            "it is in the smaller pool"
+            "drifted from the smaller pool"
         );
         assert_eq!(
             reported("aaa a-a axa axa aaa aya aya"),
             "web-1@3 web-1@6",
-            "it was restarted"
+            "drifted after a restart"
         );
     }
 

@@ -1,4 +1,4 @@
-//! Creates the parts of the node and connects them.
+//! Creates the aggregator's subsystems and wires them together.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -20,9 +20,9 @@ use tokio_util::sync::CancellationToken;
 use tracing::{error, info};
 
 use super::credentials::Secrets;
-use super::data_dir::{NodeIdentity, open_history};
+use super::data_dir::{MemberIdentity, open_history};
 use super::listeners::{Listener, Listeners};
-use super::running::Node;
+use super::running::Aggregator;
 use super::runtimes::Runtimes;
 use crate::agents::{self, RULE_DRIFT_GRACE};
 use crate::dispatch::archives::{self, Archives};
@@ -31,7 +31,7 @@ use crate::ingest::{self, AlertSubmitter, CustomData, MemorySpool, Parser};
 use crate::metrics::{Metrics, install_recorder};
 use crate::{backups, certificates, dispatch, health, history, watchdog};
 
-/// The parts of the node that all other parts use.
+/// The subsystems that all others depend on.
 struct Core {
     recorder: PrometheusHandle,
     cluster: Cluster,
@@ -39,23 +39,22 @@ struct Core {
     config: CurrentConfig,
     secrets: SecretFiles,
     submitter: AlertSubmitter,
-    /// Stops the service for agents and the background tasks.
+    /// Stops the agent service and the background tasks.
     stop: CancellationToken,
 }
 
-/// Starts the parts in the order in which they depend on each other. `file` is the configuration
-/// file.
+/// Starts the subsystems in dependency order.
 pub(super) async fn start(
     config: &Config,
-    file: &Path,
+    config_file: &Path,
     secrets: Secrets,
     listeners: Listeners,
-    identity: NodeIdentity,
+    identity: MemberIdentity,
     runtimes: &Runtimes,
-) -> anyhow::Result<Node> {
+) -> anyhow::Result<Aggregator> {
     let Secrets {
         credentials,
-        renewal,
+        renewer,
         agent_ca,
         auth,
         first_user,
@@ -64,45 +63,46 @@ pub(super) async fn start(
         errors,
     } = secrets;
     let name = config
-        .node_name
+        .member_name
         .clone()
         .unwrap_or_else(|| credentials.identity().name().to_owned());
     let settings = cluster_config(config, identity, &listeners);
     let core = Core::start(config, settings, &credentials, runtimes).await?;
-    errors.iter().for_each(|error| core.start_without(error));
+    errors
+        .iter()
+        .for_each(|error| core.report_startup_error(error));
 
-    // `within` makes the tasks that a part spawns run on the given runtime.
-    within(&runtimes.consensus, || {
+    in_runtime(&runtimes.consensus, || {
         core.serve_peers(listeners.raft, &credentials)
     })?;
     tokio::select! {
         biased;
         () = sync::wait_for_routes(&core.cluster, &core.config, &core.secrets) => {}
-        failure = core.cluster.failed() => return Err(failure).context("this node cannot continue"),
+        failure = core.cluster.failed() => return Err(failure).context("this member cannot continue"),
     }
-    let agents = within(&runtimes.ingest, || {
+    let agents = in_runtime(&runtimes.ingest, || {
         core.serve_agents(listeners.ingest, &credentials, agent_ca.clone())
     })?;
 
-    within(&runtimes.ingest, || {
+    in_runtime(&runtimes.ingest, || {
         certificates::start(
             core.cluster.clone(),
             credentials.clone(),
-            renewal,
+            renewer,
             agent_ca.clone(),
             http_input_tls.clone(),
             core.stop.clone(),
         );
-        core.start_background_tasks(config, file, agent_ca.clone())
+        core.start_background_tasks(config, config_file, agent_ca.clone())
     })?;
     if let Some(user) = first_user {
-        within(&runtimes.ingest, || {
+        in_runtime(&runtimes.ingest, || {
             core.add_first_user(&name, user, &listeners.api)
         });
     }
 
     let dispatch = dispatch::start(core.cluster.clone(), core.config.clone());
-    let archives = within(&runtimes.ingest, || core.start_archives());
+    let archives = in_runtime(&runtimes.ingest, || core.start_archives());
 
     let spool = MemorySpool::start(core.submitter.clone());
     let input = core.http_input(config, &spool, &credentials, http_input_token);
@@ -126,7 +126,7 @@ pub(super) async fn start(
 
     let mut api_servers = Vec::new();
     if let Some(plain) = listeners.api_http {
-        let server = tiercel_api::serve_proxies(plain.listener, rejections, api.clone());
+        let server = tiercel_api::serve_behind_proxy(plain.listener, rejections, api.clone());
         api_servers.push(server.context("failed to start API")?);
     }
     let server = tiercel_api::serve(listeners.api.listener, &credentials, api);
@@ -140,8 +140,8 @@ pub(super) async fn start(
         core.stop.clone(),
     );
 
-    info!(node = identity.node, name, "aggregator started");
-    Ok(Node {
+    info!(member = identity.member_id, name, "aggregator started");
+    Ok(Aggregator {
         credentials,
         cluster: core.cluster,
         history: core.history,
@@ -158,7 +158,7 @@ pub(super) async fn start(
 }
 
 impl Core {
-    /// Opens the history, starts the Raft node, and starts the ingestion of alerts.
+    /// Opens the history, then starts Raft and alert ingestion.
     async fn start(
         config: &Config,
         settings: ClusterConfig,
@@ -175,11 +175,10 @@ impl Core {
 
         let secrets = SecretFiles::new(&config.data_dir);
         let custom = custom_data(config);
-        // The shared settings from the file apply only until the cluster has stored a version of
-        // them.
+        // The file's shared settings apply only until the cluster stores its own version.
         let config = CurrentConfig::new(config.shared.clone());
         let is_reload = false;
-        sync::use_version(&cluster, &config, is_reload).await;
+        sync::activate_current_version(&cluster, &config, is_reload).await;
 
         let parser = Parser::new(config.clone()).with_custom_data(custom);
         let submitter = ingest::start(cluster.clone(), parser, Some(history.clone()));
@@ -194,11 +193,11 @@ impl Core {
         })
     }
 
-    /// Reports a part that the node runs without.
-    fn start_without(&self, error: &anyhow::Error) {
+    /// Records a nonfatal error for a feature that couldn't be started.
+    fn report_startup_error(&self, error: &anyhow::Error) {
         let error = format!("{error:#}");
-        error!(error, "starting without a part of the configuration");
-        self.config.status().start_errors.push(error);
+        error!(error, "starting with part of the configuration disabled");
+        self.config.status().startup_errors.push(error);
     }
 
     fn parser(&self) -> Parser {
@@ -221,7 +220,7 @@ impl Core {
                 agents,
                 read_secret,
             )
-            .context("failed to serve the other members")
+            .context("failed to start peer service")
     }
 
     fn serve_agents(
@@ -238,17 +237,15 @@ impl Core {
             agent_ca,
             self.stop.clone(),
         )
-        .context("failed to serve agents")
+        .context("failed to start agent service")
     }
 
-    /// Starts the tasks that run beside ingestion until the node stops: scheduled backups, the
-    /// monitors of agents and of health, the repair of the history, the watchdog, the report about
-    /// times without a quorum, and the synchronisation of the configuration `file` with the
-    /// cluster.
+    /// Starts scheduled backups, agent and health monitoring, history repair, the watchdog, quorum
+    /// outage reporting, and configuration sync. They run until shutdown.
     fn start_background_tasks(
         &self,
         config: &Config,
-        file: &Path,
+        config_file: &Path,
         agent_ca: Option<Arc<AgentCa>>,
     ) -> anyhow::Result<()> {
         let Self {
@@ -280,16 +277,16 @@ impl Core {
             config.cluster.checksum_interval,
             stop.clone(),
         );
-        history::keep_activity(cluster.clone(), &self.history, stop.clone());
+        history::start_activity_repair(cluster.clone(), &self.history, stop.clone());
         watchdog::start(cluster.clone(), self.parser(), stop.clone());
-        sync::start(cluster, &self.config, config, file, stop)
+        sync::start(cluster, &self.config, config, config_file, stop)
     }
 
-    fn add_first_user(&self, node_name: &str, user: FirstUser, api: &Listener) {
+    fn add_first_user(&self, member_name: &str, user: FirstUser, api: &Listener) {
         let address = api.reachable_address();
         let add = add_first_user(
             self.cluster.clone(),
-            node_name.to_owned(),
+            member_name.to_owned(),
             user,
             self.config.clone(),
             address,
@@ -322,7 +319,7 @@ impl Core {
             spool: Some(spool.clone()),
             credentials: Some(credentials.clone()),
             cluster: Some(self.cluster.clone()),
-            turn: Arc::default(),
+            scrape_lock: Arc::default(),
         };
         HttpInput {
             spool: Arc::new(spool.clone()),
@@ -333,20 +330,20 @@ impl Core {
         }
     }
 
-    /// Collects what the REST API needs from this node. Searches use ClickHouse if it is
-    /// configured, and otherwise the local history.
+    /// Assembles the REST API's dependencies. Searches use ClickHouse if it is configured, and the
+    /// local history otherwise.
     fn api(
         &self,
         config: &Config,
-        node_name: &str,
+        member_name: &str,
         input: &HttpInput,
         auth: Arc<Authenticator>,
         agent_ca: Option<Arc<AgentCa>>,
     ) -> Api {
         let clickhouse = config.clickhouse.as_ref().and_then(|options| {
             ClickHouse::new(options, Handle::current())
-                .context("failed to use ClickHouse, so searches use the history of this node")
-                .inspect_err(|error| self.start_without(error))
+                .context("failed to set up ClickHouse, so searches will use the local history")
+                .inspect_err(|error| self.report_startup_error(error))
                 .ok()
         });
         let backend: Arc<dyn Backend> = match clickhouse {
@@ -355,7 +352,7 @@ impl Core {
         };
 
         Api {
-            node_name: node_name.into(),
+            member_name: member_name.into(),
             view: Arc::new(self.cluster.clone()),
             operations: Arc::new(self.cluster.clone()),
             agents: Arc::new(self.submitter.agent_requests().clone()),
@@ -366,7 +363,7 @@ impl Core {
             inputs: input.metrics.inputs.clone(),
             auth,
             agent_ca,
-            cluster_keys: ClusterKeys::of(config).map(Arc::new),
+            cluster_keys: ClusterKeys::from_config(config).map(Arc::new),
             secrets: self.secrets.clone(),
             streams: StreamPermits::default(),
             notes: config.notes.as_slice().into(),
@@ -374,8 +371,8 @@ impl Core {
     }
 }
 
-/// Calls `start` so that the tasks that it spawns run on this runtime.
-fn within<T>(runtime: &Runtime, start: impl FnOnce() -> T) -> T {
+/// Calls `start` in the context of `runtime`, so that any tasks it spawns run there.
+fn in_runtime<T>(runtime: &Runtime, start: impl FnOnce() -> T) -> T {
     let _entered = runtime.enter();
     start()
 }
@@ -397,26 +394,33 @@ fn custom_data(config: &Config) -> CustomData {
     }
 }
 
-/// Returns the Raft settings of this node. A node that has joined a cluster ignores
-/// `cluster.members`. Any other node without that list is a cluster of one at its actual listen
+/// Builds the Raft configuration. A member that joined an existing cluster ignores
+/// `cluster.members`. Otherwise, an empty list means a single-member cluster on the bound listen
 /// addresses.
-fn cluster_config(config: &Config, identity: NodeIdentity, listeners: &Listeners) -> ClusterConfig {
-    let NodeIdentity { node, has_joined } = identity;
+fn cluster_config(
+    config: &Config,
+    identity: MemberIdentity,
+    listeners: &Listeners,
+) -> ClusterConfig {
+    let MemberIdentity {
+        member_id,
+        has_joined,
+    } = identity;
     let cluster = &config.cluster;
-    let is_alone = cluster.members.is_empty() && !has_joined;
+    let is_single_member = cluster.members.is_empty() && !has_joined;
 
     let members = if has_joined {
         BTreeMap::new()
-    } else if is_alone {
+    } else if is_single_member {
         let raft = listeners.raft.address.to_string();
         let ingest = listeners.ingest.address.to_string();
-        BTreeMap::from([(node, Member::at(raft, ingest))])
+        BTreeMap::from([(member_id, Member::at(raft, ingest))])
     } else {
         cluster.members.clone()
     };
 
     ClusterConfig {
-        node,
+        member_id,
         data: config.data_dir.clone(),
         members,
         bootstrap: cluster.bootstrap && !has_joined,
@@ -436,10 +440,8 @@ async fn start_cluster(
 ) -> anyhow::Result<Cluster> {
     let credentials = credentials.clone();
     let sink = history.clone();
-    let starting =
-        consensus.spawn(async move { Cluster::start(&settings, &credentials, sink).await });
-    starting
-        .await
+    let task = consensus.spawn(async move { Cluster::start(&settings, &credentials, sink).await });
+    task.await
         .context("failed to start Raft threads")?
         .context("failed to start Raft")
 }

@@ -1,4 +1,4 @@
-//! Certificates, tokens and passwords that the configuration names.
+//! Loads the certificates, tokens and passwords that the configuration refers to.
 
 use std::sync::Arc;
 
@@ -8,27 +8,27 @@ use tiercel_api::{AgentCa, Authenticator, FirstUser, Token};
 use tiercel_health::State;
 use tiercel_tls::{ClientRole, Credentials, HttpsFiles, Role, TlsFiles};
 
-use crate::certificates::OwnRenewal;
+use crate::certificates::CertificateRenewer;
 
-/// All certificates, tokens and passwords of the node. They are read before anything starts, so
-/// that the command `check` finds the same errors as `run`.
+/// This member's certificates, tokens and passwords. They are loaded before anything starts, so
+/// that the `check` command finds the same errors as `run`.
 pub(super) struct Secrets {
     pub(super) credentials: Credentials,
-    pub(super) renewal: Option<OwnRenewal>,
+    pub(super) renewer: Option<CertificateRenewer>,
     pub(super) agent_ca: Option<Arc<AgentCa>>,
     pub(super) auth: Arc<Authenticator>,
     pub(super) first_user: Option<FirstUser>,
     pub(super) http_input_tls: Option<Arc<HttpsFiles>>,
     pub(super) http_input_token: Option<Token>,
-    /// The errors of the files that cannot be used. A feature that needs such a file, such as the
-    /// HTTP input with its token, admits nobody until the next start. These errors keep a new node
-    /// from starting, but not a node that has run before.
+    /// Errors from files that couldn't be loaded. They are fatal only on a member's first start.
+    /// After that, the affected feature rejects all clients until the next restart, as the HTTP
+    /// input does if its token is unreadable.
     pub(super) errors: Vec<anyhow::Error>,
 }
 
 impl Secrets {
-    /// Reads all secrets. Fails only if the TLS files of the node itself cannot be loaded;
-    /// `require_all` checks the other files.
+    /// Loads all secrets. Fails only if the member's own TLS files can't be loaded; `require_all`
+    /// checks the rest.
     pub(super) fn load(config: &Config) -> anyhow::Result<Self> {
         let credentials = load_credentials(&config.tls)?;
         let identity = credentials.identity();
@@ -41,12 +41,12 @@ impl Secrets {
         let first_user = FirstUser::load(&config.api);
         let http_input_token = load_http_input_token(config).unwrap_or_else(|error| {
             errors.push(error);
-            Some(Token::unknown())
+            Some(Token::random())
         });
 
         Ok(Self {
             credentials,
-            renewal: OwnRenewal::new(config),
+            renewer: CertificateRenewer::new(config),
             agent_ca: agent_ca.map(Arc::new),
             auth: Arc::new(Authenticator::load(&config.api, &mut errors)),
             first_user: first_user.map_err(|error| errors.push(error)).ok(),
@@ -56,7 +56,7 @@ impl Secrets {
         })
     }
 
-    /// Fails if any file cannot be used, also one that is read again when it changes.
+    /// Fails if any file is unusable, including files that are reloaded when they change.
     pub(super) fn require_all(&mut self) -> anyhow::Result<()> {
         if !self.errors.is_empty() {
             return Err(self.errors.remove(0));
@@ -64,7 +64,7 @@ impl Secrets {
         if let Some((State::Failed, reason)) = self.agent_ca.as_deref().map(AgentCa::health) {
             bail!("failed to load `agent_ca`: {reason}");
         }
-        if let Some(error) = self.renewal.as_ref().and_then(OwnRenewal::error) {
+        if let Some(error) = self.renewer.as_ref().and_then(CertificateRenewer::error) {
             bail!("failed to load `tls.ca_key_file`: {error}");
         }
         if let Some(error) = self.http_input_tls.as_deref().and_then(HttpsFiles::error) {
@@ -74,29 +74,29 @@ impl Secrets {
     }
 }
 
-/// Loads the certificates of this node.
+/// Loads this member's certificates.
 pub fn load_credentials(tls: &TlsFiles) -> anyhow::Result<Credentials> {
     Credentials::load(tls.clone(), Role::Aggregator).context("failed to load certificates")
 }
 
-/// Returns the configured address at which other members connect to this node.
-pub(super) fn address_for_members(config: &Config) -> Option<&str> {
+/// Returns the configured address that peers use to reach this member.
+pub(super) fn advertised_address(config: &Config) -> Option<&str> {
     let members = &config.cluster.members;
     config
-        .node_id
-        .and_then(|node| members.get(&node))
+        .member_id
+        .and_then(|member_id| members.get(&member_id))
         .filter(|_| members.len() > 1)
         .map(|member| &*member.raft)
 }
 
-/// Loads the certificate of the HTTP input, if it uses TLS.
+/// Loads the HTTP input's certificate, if it uses TLS.
 fn load_http_input_tls(config: &Config) -> Option<HttpsFiles> {
     let tls = config.http_input_tls.as_ref()?;
     let client_ca = tls.client_ca_file.as_deref();
     Some(HttpsFiles::new(&tls.cert_file, &tls.key_file, client_ca))
 }
 
-/// Loads the token that senders to the HTTP input must present, if one is configured.
+/// Loads the token that HTTP input clients must present, if one is configured.
 fn load_http_input_token(config: &Config) -> anyhow::Result<Option<Token>> {
     let Some(token_file) = config.http_input_token_file.clone() else {
         return Ok(None);

@@ -1,5 +1,5 @@
-//! The listeners. They are bound before anything else starts, so that an address in use is reported
-//! immediately.
+//! Listening sockets. They are bound before anything else starts, so that a port conflict is
+//! reported immediately.
 
 use std::net::{SocketAddr, TcpListener};
 
@@ -16,7 +16,7 @@ pub(super) struct Listeners {
     pub(super) http_input: Listener,
     /// The listener for the API and the UI.
     pub(super) api: Listener,
-    /// The listener for the API and the UI without TLS, if it is configured.
+    /// The plaintext listener for the API and the UI, if configured.
     pub(super) api_http: Option<Listener>,
 }
 
@@ -50,13 +50,13 @@ impl Listener {
             .with_context(|| format!("failed to listen on {address} ({name})"))?;
         let address = listener
             .local_addr()
-            .with_context(|| format!("failed to read the address of {name}"))?;
+            .with_context(|| format!("failed to get the {name} listener's address"))?;
         info!(name, %address, "listening");
         Ok(Self { listener, address })
     }
 
-    /// Returns the address for clients: the host name if the listener accepts connections on all
-    /// interfaces.
+    /// Returns the address that clients should use, substituting the hostname for a wildcard
+    /// address.
     pub(super) fn reachable_address(&self) -> String {
         let host = nix::unistd::gethostname()
             .ok()

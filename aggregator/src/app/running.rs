@@ -1,4 +1,4 @@
-//! The running node: waits for signals, and stops its parts in order.
+//! Signal handling and graceful shutdown.
 
 use std::future::Future;
 use std::sync::Arc;
@@ -24,11 +24,11 @@ use crate::ingest::{AlertSubmitter, MemorySpool};
 /// How often certificate files are checked for changes.
 const CERTIFICATE_POLL_INTERVAL: Duration = Duration::from_secs(10);
 
-/// Time limit for each shutdown step. Exceeding it loses nothing: agents keep alerts that were not
-/// acked, and the next leader expires open claims.
+/// Timeout for each shutdown step. A timeout loses no data: agents keep unacked alerts, and the
+/// next leader expires outstanding claims.
 pub(super) const STEP_TIMEOUT: Duration = Duration::from_secs(8);
 
-pub(super) struct Node {
+pub(super) struct Aggregator {
     pub(super) credentials: Credentials,
     pub(super) cluster: Cluster,
     pub(super) history: Arc<History>,
@@ -42,13 +42,13 @@ pub(super) struct Node {
     pub(super) spool: MemorySpool,
     pub(super) http_input: RunningServer,
     pub(super) api: Vec<RunningServer>,
-    /// Closing this ends the event streams of the API, which never end by themselves.
+    /// Closing this terminates the API's event streams, which would otherwise stay open forever.
     pub(super) streams: StreamPermits,
 }
 
-impl Node {
+impl Aggregator {
     pub(super) async fn run(self, consensus: &Handle) -> anyhow::Result<()> {
-        let Err(error) = wait_for_end(&self.cluster, &self.credentials).await else {
+        let Err(error) = wait_for_shutdown(&self.cluster, &self.credentials).await else {
             self.stop(consensus).await;
             return Ok(());
         };
@@ -60,15 +60,15 @@ impl Node {
         Err(error)
     }
 
-    /// Stops everything at once, but lets in-flight API requests finish, because one of them may be
-    /// the request that removed this member.
+    /// Stops everything concurrently, but lets in-flight API requests finish, because one of them
+    /// may be the request that removed this member.
     async fn stop_after_removal(self, consensus: &Handle) {
         self.stop.cancel();
         let cluster = self.cluster;
-        let stopping = consensus.spawn(async move { cluster.stop().await });
+        let stop_raft = consensus.spawn(async move { cluster.stop().await });
 
         tokio::join!(
-            step("stop Raft", stopping),
+            step("stop Raft", stop_raft),
             step("stop HTTP input", self.http_input.stop()),
             step("stop archives", self.archives.shutdown()),
             step("stop notifications", self.dispatch.shutdown()),
@@ -76,17 +76,17 @@ impl Node {
         );
     }
 
-    /// Stops the parts in an order that loses nothing and lets agents continue at once.
+    /// Shuts down in an order that loses no data and lets agents fail over immediately.
     async fn stop(self, consensus: &Handle) {
-        // Only the leader can commit the cursors of archives, so they stop while this node leads.
+        // Only the leader can commit archive cursors, so stop the archives before stepping down.
         step("commit archived alerts", self.archives.shutdown()).await;
 
-        // With a new leader in place, agents need not wait for an election.
+        // Hand over leadership so that agents don't have to wait for an election.
         let cluster = self.cluster.clone();
-        let resigning = consensus.spawn(async move { cluster.resign().await });
-        step("transfer leadership", resigning).await;
+        let transfer = consensus.spawn(async move { cluster.resign().await });
+        step("transfer leadership", transfer).await;
 
-        // No new alerts are accepted, but those that have arrived are committed and acked.
+        // Stop accepting new alerts, but commit and ack the ones already received.
         self.stop.cancel();
         step("close agent connections", self.agents).await;
         step("stop HTTP input", self.http_input.stop()).await;
@@ -94,7 +94,7 @@ impl Node {
         if bytes > 0 {
             warn!(
                 bytes,
-                "alerts from the HTTP input are lost: the cluster did not store them in time"
+                "lost alerts from the HTTP input: the cluster did not store them in time"
             );
         }
         step("commit pending alerts", self.submitter.drain()).await;
@@ -102,13 +102,13 @@ impl Node {
 
         drain_api(&self.api, &self.streams).await;
 
-        // The log and the history are closed last, because all other parts write to them.
+        // Close the log and the history last, because everything else writes to them.
         let cluster = self.cluster;
-        let stopping = consensus.spawn(async move { cluster.stop().await });
-        step("stop Raft", stopping).await;
+        let stop_raft = consensus.spawn(async move { cluster.stop().await });
+        step("stop Raft", stop_raft).await;
         let history = self.history;
-        let closing = tokio::task::spawn_blocking(move || history.close());
-        step("write history", closing).await;
+        let close_history = tokio::task::spawn_blocking(move || history.close());
+        step("write history", close_history).await;
 
         info!("aggregator stopped");
     }
@@ -124,14 +124,15 @@ async fn drain_api(servers: &[RunningServer], streams: &StreamPermits) {
     .await;
 }
 
-/// Returns when the node must stop. Reloads certificates when their files change and on SIGHUP.
-async fn wait_for_end(cluster: &Cluster, credentials: &Credentials) -> anyhow::Result<()> {
+/// Waits for a shutdown signal or a fatal error. Meanwhile, reloads certificates on SIGHUP or when
+/// their files change.
+async fn wait_for_shutdown(cluster: &Cluster, credentials: &Credentials) -> anyhow::Result<()> {
     let mut terminate = signal(SignalKind::terminate()).context("failed to listen for SIGTERM")?;
     let mut interrupt = signal(SignalKind::interrupt()).context("failed to listen for SIGINT")?;
     let mut hangup = signal(SignalKind::hangup()).context("failed to listen for SIGHUP")?;
     let mut ticks = tokio::time::interval(CERTIFICATE_POLL_INTERVAL);
 
-    // A broken certificate fails at every poll, so an error is logged only when it changes.
+    // A broken certificate fails on every poll, so log the error only when it changes.
     let mut last_logged_error = String::new();
     loop {
         tokio::select! {
@@ -157,16 +158,16 @@ async fn wait_for_end(cluster: &Cluster, credentials: &Credentials) -> anyhow::R
                 Err(error) => warn!(%error, "failed to reload certificates, keeping the previous ones"),
             },
             failure = cluster.failed() => {
-                error!(%failure, "stopping this node");
-                return Err(failure).context("this node cannot continue");
+                error!(%failure, "stopping this member");
+                return Err(failure).context("this member cannot continue");
             }
         }
     }
 }
 
-/// Waits for a step of the shutdown, but not longer than [`STEP_TIMEOUT`].
-async fn step(what: &str, work: impl Future) {
+/// Runs a shutdown step, giving up after [`STEP_TIMEOUT`].
+async fn step(name: &str, work: impl Future) {
     if tokio::time::timeout(STEP_TIMEOUT, work).await.is_err() {
-        warn!(step = what, timeout = ?STEP_TIMEOUT, "shutdown step timed out");
+        warn!(step = name, timeout = ?STEP_TIMEOUT, "shutdown step timed out");
     }
 }

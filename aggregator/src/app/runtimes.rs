@@ -1,21 +1,20 @@
-//! The tokio runtimes of the node.
+//! The aggregator's tokio runtimes.
 
 use std::time::Duration;
 
 use anyhow::Context as _;
 use tokio::runtime::{Builder, Runtime};
 
-/// Threads for Raft, separate from all others so that many alerts cannot delay heartbeats between
-/// members.
+/// Raft gets dedicated threads, so that an alert flood can't delay heartbeats between members.
 const CONSENSUS_THREADS: usize = 2;
-/// Threads for TLS and for parsing alerts of agents.
+/// Threads for TLS and for parsing alerts from agents.
 const INGEST_THREADS: usize = 2;
 
-/// The runtimes that exist beside the main thread, on which the actors run.
+/// The worker runtimes. Actors run separately, on actix arbiters.
 pub(super) struct Runtimes {
-    /// Runs Raft and the service for the other members.
+    /// Runs Raft and the peer service.
     pub(super) consensus: Runtime,
-    /// Runs the service for agents and the background tasks.
+    /// Runs the agent service and the background tasks.
     pub(super) ingest: Runtime,
 }
 

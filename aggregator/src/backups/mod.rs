@@ -1,8 +1,8 @@
-//! Scheduled backups: one member writes a backup when the last one is old enough, verifies it and
-//! removes old ones. The members inform each other about their last backup.
+//! Scheduled backups. When a backup is due, one member writes it, verifies it and prunes old ones.
+//! Members report their last backup time to each other.
 
-mod folder;
 mod scheduler;
+mod storage;
 
-pub use folder::history_of;
 pub use scheduler::start;
+pub use storage::history_dir;

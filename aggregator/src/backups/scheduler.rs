@@ -1,4 +1,4 @@
-//! The periodic task: checks whether a backup is due and whether this member must write it.
+//! Periodically checks whether a backup is due and whether this member should write it.
 
 use std::ops::RangeInclusive;
 use std::path::Path;
@@ -8,38 +8,38 @@ use std::time::Duration;
 use anyhow::Context as _;
 use humantime::format_duration;
 use tiercel_aggregator_config::Schedule;
-use tiercel_health::{Components, LOSS_SHOWN, State};
-use tiercel_history::{Contents, History};
+use tiercel_health::{Components, LOSS_WARNING_DURATION, State};
+use tiercel_history::{CopySummary, History};
 use tiercel_raft::{BackupFailure, BackupRecord, Cluster, wall_clock};
 use tiercel_state::{TimeJump, UnixMillis};
 use tokio_util::sync::CancellationToken;
 use tracing::{error, info, warn};
 use uuid::Uuid;
 
-use super::folder;
+use super::storage;
 
-/// Interval between checks. A member that has just started receives the backup times of the others
-/// before its first check.
+/// Interval between checks. Long enough for a newly started member to receive its peers' backup
+/// times before the first check.
 const POLL_INTERVAL: Duration = Duration::from_secs(10);
 
-/// Delay after a failed backup. It is short enough that the component `backups` is ok within a
-/// minute after the cause is repaired.
+/// Delay after a failed backup. Short enough for the `backups` component to recover within a minute
+/// of the cause being fixed.
 const RETRY_INTERVAL: Duration = Duration::from_secs(40);
 
-/// Number of intervals after which a backup is overdue, as in the alerts in `deploy/prometheus`.
-const MISSED_MAX: u32 = 2;
+/// Number of intervals before a backup is overdue. Matches the alerts in `deploy/prometheus`.
+const MISSED_INTERVALS_MAX: u32 = 2;
 
-/// A backup that makes no progress for this long counts as stuck, for example on a dead mount.
+/// A backup that makes no progress for this long is considered stuck, for example on a dead mount.
 const PROGRESS_TIMEOUT: Duration = Duration::from_mins(5);
 
 const COMPONENT: &str = "backups";
 
-/// Writes scheduled backups until `stop` is cancelled. Must be called inside a tokio runtime.
+/// Writes scheduled backups until `stop` is canceled. Must be called inside a tokio runtime.
 pub fn start(cluster: Cluster, history: Arc<History>, schedule: Schedule, stop: CancellationToken) {
     tokio::spawn(async move {
         let record = BackupRecord {
-            every_ms: u64::try_from(schedule.interval.as_millis()).unwrap_or(u64::MAX),
-            succeeded_at: folder::newest(&schedule.directory, cluster.now().max(wall_clock())),
+            interval_ms: u64::try_from(schedule.interval.as_millis()).unwrap_or(u64::MAX),
+            succeeded_at: storage::newest(&schedule.directory, cluster.now().max(wall_clock())),
             failure: None,
         };
         let mut scheduler = BackupScheduler {
@@ -70,13 +70,13 @@ struct BackupScheduler {
 }
 
 impl BackupScheduler {
-    /// Updates the state of the component `backups`, and publishes the record of this member.
+    /// Updates the `backups` component and publishes this member's backup record.
     fn report(&self, now: UnixMillis) {
-        let own = self.record.succeeded_at.filter(|at| is_plausible(*at, now));
-        let last = self.last_backup(now).max(own);
+        let local_backup_at = self.record.succeeded_at.filter(|at| is_plausible(*at, now));
+        let last = self.last_backup(now).max(local_backup_at);
         let age = last.map(|last| Duration::from_secs(now.since_ms(last) / 1000));
 
-        // A failure no longer counts if any member has written a backup since.
+        // Ignore a failure if any member has written a backup since.
         let failure = self
             .record
             .failure
@@ -92,7 +92,7 @@ impl BackupScheduler {
         self.cluster
             .components()
             .progress(COMPONENT, PROGRESS_TIMEOUT);
-        self.cluster.note_backups(self.record.clone());
+        self.cluster.set_backup_record(self.record.clone());
     }
 
     /// Returns the time of the newest backup that any member has written.
@@ -106,21 +106,21 @@ impl BackupScheduler {
     }
 
     /// Whether this member writes the backups. The leader is preferred, because it has the latest
-    /// state. If it has no backup schedule, the member with a schedule and the lowest ID writes
-    /// them.
+    /// state. If the leader has no backup schedule, the lowest-numbered member that has one takes
+    /// over.
     fn is_backup_writer(&self) -> bool {
         let records = self.cluster.backup_records();
-        let own = self.cluster.node();
+        let local_id = self.cluster.member_id();
         match self.cluster.status().leader {
-            Some(leader) if records.contains_key(&leader) => leader == own,
-            Some(_) => records.keys().next() == Some(&own),
+            Some(leader) if records.contains_key(&leader) => leader == local_id,
+            Some(_) => records.keys().next() == Some(&local_id),
             None => false,
         }
     }
 
     fn is_due(&self, now: UnixMillis) -> bool {
-        let has_passed = |since: Option<UnixMillis>, pause: Duration| {
-            since.is_none_or(|since| Duration::from_millis(now.since_ms(since)) >= pause)
+        let has_passed = |since: Option<UnixMillis>, delay: Duration| {
+            since.is_none_or(|since| Duration::from_millis(now.since_ms(since)) >= delay)
         };
         let failed_at = self.record.failure.as_ref().map(|failure| failure.at);
         has_passed(self.last_backup(now), self.schedule.interval)
@@ -129,7 +129,7 @@ impl BackupScheduler {
 
     async fn write(&mut self) {
         let at = self.cluster.now();
-        match self.try_to_write(at).await {
+        match self.try_write(at).await {
             Ok(()) => {
                 self.record.succeeded_at = Some(at);
                 self.record.failure = None;
@@ -144,19 +144,19 @@ impl BackupScheduler {
         }
     }
 
-    async fn try_to_write(&self, at: UnixMillis) -> anyhow::Result<()> {
+    async fn try_write(&self, at: UnixMillis) -> anyhow::Result<()> {
         self.cluster.catch_up().await?;
         let backup = self.cluster.backup().await?;
 
         let history = self.history.clone();
         let components = self.cluster.components().clone();
         let schedule = self.schedule.clone();
-        let cluster = self.cluster.status().cluster_id.unwrap_or_default();
-        let writer = (cluster, self.cluster.node());
+        let cluster_id = self.cluster.status().cluster_id.unwrap_or_default();
+        let writer = (cluster_id, self.cluster.member_id());
 
-        // After a jump of the time or a restore, the backups from before it stay for a day.
+        // After a clock jump or a restore, keep the earlier backups for a day.
         let jump = self.cluster.read(|state| state.time_jump(at));
-        let counted_since = jump.map_or(UnixMillis(0), TimeJump::at);
+        let prune_from = jump.map_or(UnixMillis(0), TimeJump::at);
 
         let work = move || {
             // Copy the history before writing the backup file. After a restart, an existing backup
@@ -164,10 +164,10 @@ impl BackupScheduler {
             if schedule.include_history {
                 back_up_history(&schedule.directory, at, writer, &history, &components)?;
             }
-            let path = folder::write(&schedule.directory, at, &backup)
-                .inspect_err(|_| folder::discard_history(&schedule.directory, at))?;
+            let path = storage::write(&schedule.directory, at, &backup)
+                .inspect_err(|_| storage::discard_history(&schedule.directory, at))?;
             info!(path = %path.display(), bytes = backup.len(), "backup written and verified");
-            remove_old_backups(&schedule, counted_since..=at);
+            remove_old_backups(&schedule, prune_from..=at);
             Ok(())
         };
         tokio::task::spawn_blocking(work)
@@ -176,14 +176,13 @@ impl BackupScheduler {
     }
 }
 
-/// Whether a backup can have been made at the time `at`. A time in the future must be ignored,
-/// because no further backup would be due until then.
+/// Rejects future timestamps, which would otherwise suppress backups until that time.
 fn is_plausible(at: UnixMillis, now: UnixMillis) -> bool {
     at <= now.plus(POLL_INTERVAL)
 }
 
-/// Copies the history for the backup of this time, and warns if alerts are missing in the copy.
-/// `writer` has the IDs of the cluster and of this node.
+/// Copies the history for the backup taken at `at`, and warns if the copy is missing alerts.
+/// `writer` is the cluster ID and member ID.
 fn back_up_history(
     directory: &Path,
     at: UnixMillis,
@@ -192,22 +191,23 @@ fn back_up_history(
     components: &Components,
 ) -> anyhow::Result<()> {
     let progress = || components.progress(COMPONENT, PROGRESS_TIMEOUT);
-    let Contents { alerts, missing } =
-        folder::write_history(directory, at, writer, history, progress)?;
+    let CopySummary { alerts, missing } =
+        storage::write_history(directory, at, writer, history, progress)?;
     info!(alerts, "history backed up");
 
     if let Some(missing) = missing {
-        warn!(missing, "backup of the history lacks alerts");
-        let reason = format!("the backup of the history lacks {missing}");
-        components.warn(COMPONENT, &reason, LOSS_SHOWN);
+        warn!(missing, "history backup is missing alerts");
+        let reason = format!("the history backup is missing {missing}");
+        components.warn(COMPONENT, &reason, LOSS_WARNING_DURATION);
     }
     Ok(())
 }
 
-/// Applies the retention. A failure is only logged, because the new backup is complete anyway.
-fn remove_old_backups(schedule: &Schedule, counted: RangeInclusive<UnixMillis>) {
+/// Applies the retention policy. Failures are only logged, since the new backup is already
+/// complete.
+fn remove_old_backups(schedule: &Schedule, period: RangeInclusive<UnixMillis>) {
     let directory = &schedule.directory;
-    match folder::tidy(directory, schedule.keep, counted) {
+    match storage::prune(directory, schedule.keep, period) {
         Ok(0) => {}
         Ok(removed) => info!(removed, "removed old backups"),
         Err(error) => {
@@ -220,7 +220,7 @@ fn remove_old_backups(schedule: &Schedule, counted: RangeInclusive<UnixMillis>) 
 fn overdue(age: Option<Duration>, interval: Duration) -> Option<String> {
     let last = match age {
         None => "no backup exists".to_owned(),
-        Some(age) if age > interval.saturating_mul(MISSED_MAX) => {
+        Some(age) if age > interval.saturating_mul(MISSED_INTERVALS_MAX) => {
             format!("the last backup is {} old", format_duration(age))
         }
         Some(_) => return None,
@@ -236,7 +236,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn backup_is_overdue_after_two_intervals_or_if_there_is_none() {
+    fn backup_is_overdue_if_missing_or_older_than_two_intervals() {
         let check =
             |hours: Option<u64>| overdue(hours.map(Duration::from_hours), Duration::from_hours(1));
         assert_eq!(check(None).unwrap(), "no backup exists; the interval is 1h");

@@ -1,4 +1,4 @@
-//! The command line.
+//! The command-line interface.
 
 mod recovery;
 mod setup;
@@ -8,13 +8,13 @@ use std::process::ExitCode;
 
 use clap::{Args, CommandFactory as _, Parser, Subcommand};
 use tiercel_aggregator::app;
-use tiercel_aggregator::backups::history_of;
+use tiercel_aggregator::backups::history_dir;
 use tiercel_aggregator_config::{Config, DEFAULT_PATH, SharedCheck};
 use tiercel_cli::Generate;
 use tiercel_cli::logging::{self, LogFormat};
-use tiercel_history::{Contents, History};
+use tiercel_history::{CopySummary, History};
 use tiercel_proto::error::Chain;
-use tiercel_raft::{Failure, Losses, NodeId, wall_clock};
+use tiercel_raft::{Failure, Losses, MemberId, wall_clock};
 
 const EXAMPLES: &str = "\
 Examples:
@@ -26,22 +26,23 @@ Examples:
 Signals: SIGTERM transfers leadership and stops the member, SIGHUP reloads certificates and the configuration.
 Exit codes: 0 success, 1 error, 2 invalid command line, 3 this aggregator is no longer a member of the cluster.";
 
-/// Exit code of a removed member. systemd does not restart the node, because a restart cannot help.
+/// Exit code for a removed member. systemd doesn't restart the service in this case, since a
+/// restart can't help.
 const EXIT_REMOVED: u8 = 3;
 
 /// Exit code for an invalid command line, as in clap.
 const EXIT_USAGE: u8 = 2;
 
-/// The Tiercel aggregator: stores alerts of agents and Falco in a cluster, and notifies receivers
+/// The Tiercel aggregator: stores alerts from agents and Falco in a cluster, and notifies receivers
 #[derive(Debug, Parser)]
 #[command(name = "tiercel-aggregator", version, after_help = EXAMPLES, arg_required_else_help = true)]
 struct Cli {
     #[command(subcommand)]
     command: Command,
-    /// Format of the log on stderr
+    /// Format for logs written to stderr
     #[arg(long, global = true, value_enum, default_value = "text")]
     log_format: LogFormat,
-    /// Log level: error, warn, info, debug, trace, or a filter as in RUST_LOG
+    /// Log level (error, warn, info, debug or trace) or a RUST_LOG filter
     #[arg(
         long,
         global = true,
@@ -53,20 +54,20 @@ struct Cli {
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// Set up this host as the first member of a new cluster: create its certificates and its
-    /// configuration, and start the service
+    /// Set up this host as the first member of a new cluster: create certificates and a
+    /// configuration file, and start the service
     Init(setup::InitArguments),
     /// Run the aggregator until SIGTERM
     Run(ConfigArguments),
-    /// Join a cluster with the token of `tiercelctl cluster add`, which is read from standard input
+    /// Join a cluster using a token from `tiercelctl cluster add`, read from standard input
     Join(JoinArguments),
-    /// Create a new cluster with one member from a backup. The data directory must be empty
+    /// Create a new single-member cluster from a backup. The data directory must be empty
     Restore(RestoreArguments),
-    /// Create a new cluster with one member from this aggregator's data, after the quorum was lost
-    /// permanently
+    /// Create a new single-member cluster from this aggregator's data after a permanent loss of
+    /// quorum
     Recover(RecoverArguments),
-    /// Validate the configuration, its certificates and receivers. Root checks the default file as
-    /// the user of the service
+    /// Validate the configuration, certificates and receivers. When run as root on the default
+    /// file, the check runs as the service user
     Check(ConfigArguments),
     #[command(flatten)]
     Generate(Generate),
@@ -81,13 +82,14 @@ struct ConfigArguments {
 
 #[derive(Debug, Args)]
 struct JoinArguments {
-    /// API address of any member. With it, the command sets up this host as `init` does, and makes
-    /// it a voter. Without it, the member needs its certificate and configuration, and becomes a learner
+    /// API address of any member. If set, this host is set up as with `init` and becomes a voter.
+    /// Otherwise, it must already have a certificate and configuration, and becomes a learner
     #[arg(long, value_name = "HOST:PORT", conflicts_with = "config")]
     server: Option<String>,
     #[command(flatten)]
     config: ConfigArguments,
-    /// File with the token. It is secret, so it cannot be an argument, which other users can read
+    /// File containing the join token. The token can't be passed as an argument, because other
+    /// users could read it
     #[arg(long, value_name = "FILE", default_value = "/dev/stdin")]
     token_file: PathBuf,
 }
@@ -104,19 +106,19 @@ struct RestoreArguments {
 struct RecoverArguments {
     #[command(flatten)]
     config: ConfigArguments,
-    /// Confirm that data of only the lost members is gone, and that they will not be started again
-    /// with their old data
+    /// Confirm that data stored only on the lost members is gone, and that they will never be
+    /// restarted with their old data
     #[arg(long, required = true)]
     force_new_cluster: bool,
-    /// IDs of all other voters, separated by commas. None of them may be running
+    /// Comma-separated IDs of all other voters, which must not be running
     #[arg(long, value_name = "IDS", value_delimiter = ',')]
-    lost_members: Vec<NodeId>,
-    /// Use only the latest snapshot, because the log is missing or damaged. Later alerts, silences
-    /// and changes are lost
+    lost_members: Vec<MemberId>,
+    /// Use only the latest snapshot, when the log is missing or corrupt. Later alerts, silences and
+    /// changes are lost
     #[arg(long)]
     lost_log: bool,
-    /// Set the time of the cluster back to that of this machine, after wrong clocks have advanced it.
-    /// All later times of alerts and incidents become the present time
+    /// Reset cluster time to this machine's clock after bad clocks have pushed it ahead. Future
+    /// alert and incident timestamps are set to the current time
     #[arg(long)]
     set_clock_back: bool,
 }
@@ -144,7 +146,6 @@ pub(crate) fn main() -> ExitCode {
         Err(error) => {
             eprintln!("error: {}", Chain(&*error));
 
-            // A removed member has its own exit code, so that systemd does not restart it.
             match error.downcast_ref::<Failure>() {
                 Some(Failure::Removed(_)) => ExitCode::from(EXIT_REMOVED),
                 Some(Failure::Broken(_)) | None => ExitCode::FAILURE,
@@ -155,7 +156,7 @@ pub(crate) fn main() -> ExitCode {
 
 fn run(arguments: &ConfigArguments) -> anyhow::Result<()> {
     app::run(
-        Config::load_for_start(&arguments.config)?,
+        Config::load_for_startup(&arguments.config)?,
         &arguments.config,
     )
 }
@@ -166,16 +167,15 @@ fn join(arguments: &JoinArguments) -> anyhow::Result<()> {
     }
 
     let config_file = &arguments.config.config;
-    let node = app::join_now(&Config::load(config_file)?, &arguments.token_file)?;
+    let member_id = app::join_now(&Config::load(config_file)?, &arguments.token_file)?;
     println!(
-        "joined the cluster as node {node}; start it with `tiercel-aggregator run --config {}`",
+        "joined the cluster as member {member_id}; start it with `tiercel-aggregator run --config {}`",
         config_file.display()
     );
     Ok(())
 }
 
-/// Creates a cluster of one node from a backup. Prints what became of the notifications that were
-/// pending in the backup, and how many alerts the restored history has.
+/// Restores a backup and prints a summary of its pending notifications and alert history.
 fn restore(arguments: &RestoreArguments) -> anyhow::Result<()> {
     let config = Config::load(&arguments.config.config)?;
     let (summary, history) = recovery::restore(&config, &arguments.backup)?;
@@ -184,26 +184,26 @@ fn restore(arguments: &RestoreArguments) -> anyhow::Result<()> {
     println!("notifications pending in the backup: {}", summary.pending);
     if summary.pending > 0 {
         println!(
-            "they are now dead letters; once the cluster runs, send them with \
-             `tiercelctl dead-letters resend --reason restored`, or `discard` them"
+            "they were dead-lettered; once the cluster is running, resend them with `tiercelctl \
+             dead-letters resend --reason restored`, or `discard` them"
         );
     }
 
     match history {
-        Some(Contents {
+        Some(CopySummary {
             alerts,
             missing: None,
         }) => println!("alerts in the history: {alerts}"),
-        Some(Contents {
+        Some(CopySummary {
             alerts,
             missing: Some(missing),
         }) => {
-            println!("alerts in the history: {alerts}; warning: the backup lacks {missing}");
+            println!("alerts in the history: {alerts}; warning: the backup is missing {missing}");
         }
         None => {
-            let directory = history_of(&arguments.backup);
+            let directory = history_dir(&arguments.backup);
             println!(
-                "no alerts were restored: there is no directory {}",
+                "no alerts were restored: directory {} does not exist",
                 directory.display()
             )
         }
@@ -212,8 +212,8 @@ fn restore(arguments: &RestoreArguments) -> anyhow::Result<()> {
     let expired = History::count_expired(&config.data_dir, config.retention, wall_clock())?;
     if expired > 0 {
         println!(
-            "warning: {expired} of these alerts are older than `history.retention_time`, and are removed in 24 hours; \
-             to keep them, raise that key before then"
+            "warning: {expired} of these alerts are older than `history.retention_time` and will \
+             be deleted in 24 hours; to keep them, increase that setting before then"
         );
     }
     Ok(())
@@ -237,7 +237,7 @@ fn recover(arguments: &RecoverArguments) -> anyhow::Result<()> {
 fn check(arguments: &ConfigArguments) -> anyhow::Result<()> {
     // Root can read secrets that the service cannot.
     if arguments.config == Path::new(DEFAULT_PATH) && setup::become_service_user()? {
-        eprintln!("checking as the user tiercel");
+        eprintln!("checking as the tiercel user");
     }
 
     let config = Config::load(&arguments.config)?;
@@ -246,17 +246,17 @@ fn check(arguments: &ConfigArguments) -> anyhow::Result<()> {
     }
     app::check(&config)?;
 
-    match config.check_shared_in_use()? {
+    match config.check_active_shared()? {
         SharedCheck::InFile => {}
-        SharedCheck::NoCopy => eprintln!(
-            "warning: routes and receivers are not checked, because this member has no copy of \
-             them. It keeps one once it has got them from the cluster"
+        SharedCheck::NotCached => eprintln!(
+            "warning: routes and receivers were not checked, because this member has not received \
+             a copy from the cluster yet"
         ),
         SharedCheck::Valid(warnings) => {
             for warning in warnings {
                 eprintln!("{warning}\n");
             }
-            println!("routes and receivers of the cluster: ok");
+            println!("cluster routes and receivers: ok");
         }
     }
     println!("{}: ok", arguments.config.display());

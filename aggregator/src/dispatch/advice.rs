@@ -1,4 +1,4 @@
-//! What to do about an alert, from the description of its rule.
+//! Extracts the "What to do" advice from rule descriptions.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -8,16 +8,16 @@ use tiercel_alert::Text;
 use tiercel_api::advice_by_rule;
 use tiercel_state::{Content, RuleSet, SenderKind, State};
 
-/// Limit for cached rule sets, the same as in the state. Beyond it, the cache is cleared.
+/// The cache is cleared when it exceeds this many rule sets. Matches the limit in the replicated
+/// state.
 const RULE_SETS_MAX: usize = 16;
 
-/// A cache of advice, by the digest of the rule set and the name of the rule. Clones share the
-/// cache.
+/// Advice keyed by rule set digest and rule name. Clones share the cache.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Advice(Arc<Mutex<BTreeMap<Text, BTreeMap<String, String>>>>);
+pub(super) struct AdviceCache(Arc<Mutex<BTreeMap<Text, BTreeMap<String, String>>>>);
 
-/// Returns the rules of the agent that has sent the alert of a notification.
-pub(super) fn rules_of(state: &State, content: &Content) -> Option<RuleSet> {
+/// Returns the rule set of the agent whose alert triggered a notification.
+pub(super) fn sender_rules(state: &State, content: &Content) -> Option<RuleSet> {
     let Content::Finding(finding) = content else {
         return None;
     };
@@ -31,13 +31,13 @@ pub(super) fn rules_of(state: &State, content: &Content) -> Option<RuleSet> {
         .cloned()
 }
 
-impl Advice {
+impl AdviceCache {
     pub(super) fn get(&self, rules: &RuleSet, rule: &str) -> Option<Text> {
-        let mut known = self.0.lock();
-        if known.len() > RULE_SETS_MAX {
-            known.clear();
+        let mut cache = self.0.lock();
+        if cache.len() > RULE_SETS_MAX {
+            cache.clear();
         }
-        let by_rule = known
+        let by_rule = cache
             .entry(rules.sha256.clone())
             .or_insert_with(|| advice_by_rule(rules));
         Some(first_sentence(by_rule.get(rule)?).into())
@@ -68,16 +68,16 @@ mod tests {
             ("no heading", "Nothing."),
             ("only a heading", "What to do:"),
         ];
-        let described =
+        let rule_infos =
             rules.map(|(name, text)| json!({"info": {"name": name, "description": text}}));
         let mut description = GzEncoder::new(Vec::new(), Compression::fast());
-        write!(description, "{}", json!({"rules": described})).unwrap();
+        write!(description, "{}", json!({"rules": rule_infos})).unwrap();
         let set = RuleSet {
             sha256: "digest".into(),
             description: description.finish().unwrap().into(),
         };
 
-        let advice = rules.map(|(name, _)| Advice::default().get(&set, name));
+        let advice = rules.map(|(name, _)| AdviceCache::default().get(&set, name));
 
         let sentence = "check ~/.ssh/authorized_keys and its owner.";
         assert_eq!(advice, [Some(sentence.into()), None, None]);

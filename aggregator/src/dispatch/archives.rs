@@ -1,7 +1,7 @@
-//! Sends every accepted alert to the archives, on the leader only.
+//! Sends every accepted alert to the archives. Runs only on the leader.
 //!
-//! There is one task per archive. It reads a batch from the history, sends it, and commits the new
-//! cursor. If the leader fails in between, the next one sends this batch again.
+//! Each archive has a task that reads a batch from the history, sends it, and commits the new
+//! cursor. If the leader fails before committing, the next leader resends the batch.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -9,9 +9,9 @@ use std::time::{Duration, Instant};
 use anyhow::Context as _;
 use tiercel_aggregator_config::CurrentConfig;
 use tiercel_alert::Text;
-use tiercel_health::{Component, LOSS_SHOWN, State};
+use tiercel_health::{Component, LOSS_WARNING_DURATION, State};
 use tiercel_history::{ArchivePage, Members, Replica};
-use tiercel_notify::{Archive, Batching, DeliveryError, RejectedAlert, store_or_give_up};
+use tiercel_notify::{Archive, Batching, DeliveryError, RejectedAlert, store_or_skip};
 use tiercel_proto::AlertId;
 use tiercel_raft::Cluster;
 use tiercel_state::{ArchiveAlert, ArchiveCursor, ArchivedBatch, Command, UnixMillis};
@@ -22,25 +22,25 @@ use tracing::{error, info, warn};
 
 use super::circuit_breaker::CircuitBreaker;
 
-/// Interval of checks for new alerts.
+/// How often to check for new alerts.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
-/// Shortest pause after a failed attempt.
+/// Minimum delay after a failed attempt.
 const RETRY_DELAY_MIN: Duration = Duration::from_secs(1);
 
-/// For this long after an archive has rejected a batch or an alert, even an error that looks like
-/// an outage, such as status 500, is suspected of being caused by the content of an alert.
-const DOUBT_DURATION: Duration = Duration::from_mins(10);
+/// For this long after a rejection, even errors that look like an outage, such as HTTP 500, are
+/// treated as possibly caused by an alert's content.
+const SUSPECT_CONTENT_PERIOD: Duration = Duration::from_mins(10);
 
-/// The tasks of all archives.
+/// A handle to the archive tasks.
 #[derive(Debug)]
 pub struct Archives {
     tasks: TaskTracker,
     stop: CancellationToken,
 }
 
-/// Starts the archives, also those that are added to the configuration later. Must be called inside
-/// a tokio runtime.
+/// Starts a worker for each archive, including archives that are configured later. Must be called
+/// inside a tokio runtime.
 pub fn start(
     cluster: Cluster,
     history: Replica<impl Members + Clone + 'static>,
@@ -56,8 +56,8 @@ pub fn start(
     archives.tasks.spawn(async move {
         let mut changes = config.changes();
 
-        // Each archive has one worker. With each version of the configuration, the workers of
-        // removed archives stop, and new archives get one.
+        // On each configuration change, stop the workers for removed archives and start workers for
+        // new ones.
         let mut running: BTreeMap<Text, CancellationToken> = BTreeMap::new();
         loop {
             let current = changes.borrow_and_update().clone();
@@ -73,7 +73,7 @@ pub fn start(
                 }
                 let worker = ArchiveWorker {
                     name: name.into(),
-                    component: Component::name_of_receiver(name),
+                    component: Component::name_for_receiver(name),
                     added_at: cluster.now(),
                     config: config.clone(),
                     cluster: cluster.clone(),
@@ -81,7 +81,7 @@ pub fn start(
                     circuit_breaker: CircuitBreaker::default(),
                     batch_alerts_max: usize::MAX,
                     rejected_at: None,
-                    current_term: None,
+                    caught_up_term: None,
                 };
                 let stop_worker = stop.child_token();
                 tasks.spawn(worker.run(stop_worker.clone()));
@@ -89,7 +89,7 @@ pub fn start(
             }
             drop(current);
 
-            // Wait for the next version. The task ends if the node stops first.
+            // Wait for the next configuration change, or exit on shutdown.
             let changed = stop.run_until_cancelled(changes.changed()).await;
             if !matches!(changed, Some(Ok(()))) {
                 return;
@@ -100,7 +100,7 @@ pub fn start(
 }
 
 impl Archives {
-    /// Returns when the batches that are being sent are committed.
+    /// Stops the workers and waits for in-flight batches to be committed.
     pub async fn shutdown(&self) {
         self.stop.cancel();
         self.tasks.close();
@@ -111,52 +111,52 @@ impl Archives {
 struct ArchiveWorker<M> {
     name: Text,
     component: String,
-    /// When this node first had the archive in its configuration.
+    /// When this member first saw the archive in its configuration.
     added_at: UnixMillis,
     config: CurrentConfig,
     cluster: Cluster,
     history: Replica<M>,
     circuit_breaker: CircuitBreaker,
-    /// The size of the next batch. It shrinks when the archive rejects a batch, and doubles after
-    /// each success, up to the limit of the archive.
+    /// The size of the next batch. Shrinks when the archive rejects a batch, and doubles after each
+    /// success, up to the archive's limit.
     batch_alerts_max: usize,
     /// When the archive last rejected a batch or an alert.
     rejected_at: Option<Instant>,
-    /// The term in which this node leads and has applied the cursors of previous leaders.
-    current_term: Option<u64>,
+    /// The last term in which this member, as leader, caught up with its predecessors' cursors.
+    caught_up_term: Option<u64>,
 }
 
 impl<M: Members> ArchiveWorker<M> {
     async fn run(mut self, stop: CancellationToken) {
-        let mut pause = Duration::ZERO;
-        while stop.run_until_cancelled(sleep(pause)).await.is_some() {
-            pause = self
+        let mut delay = Duration::ZERO;
+        while stop.run_until_cancelled(sleep(delay)).await.is_some() {
+            delay = self
                 .archive_next()
                 .await
                 .unwrap_or_else(|error| self.record_failure(None, &error));
         }
     }
 
-    /// Archives one batch and returns the pause before the next one.
+    /// Archives one batch and returns the delay before the next.
     async fn archive_next(&mut self) -> anyhow::Result<Duration> {
-        let Ok(term) = self.cluster.leads() else {
+        let Ok(term) = self.cluster.ensure_leader() else {
             return Ok(POLL_INTERVAL);
         };
-        if self.current_term != Some(term) {
+        if self.caught_up_term != Some(term) {
             // A new leader must first apply the cursors that previous leaders have committed.
             self.cluster
                 .catch_up()
                 .await
                 .context("failed to read the cursor")?;
-            self.current_term = Some(term);
+            self.caught_up_term = Some(term);
         }
 
         let Some(archive) = self.config.get().receivers.archive(&self.name).cloned() else {
             return Ok(POLL_INTERVAL);
         };
 
-        // The cursor is the position of the last archived alert, and a new archive has none. Its
-        // `number` counts alerts, as does `accepted`, the total of the cluster.
+        // The cursor points at the last archived alert, and is `None` for a new archive. Its
+        // `number` is comparable to `accepted`, the cluster's total alert count.
         let (cursor, accepted) = self.cluster.read(|state| {
             let progress = state.archives().get(&self.name);
             (
@@ -174,8 +174,8 @@ impl<M: Members> ArchiveWorker<M> {
         } = archive.batching();
         self.batch_alerts_max = self.batch_alerts_max.min(alerts_max);
 
-        // A partial batch waits for further alerts until its oldest alert is `interval` old. Read
-        // only that alert first, to avoid reading the whole batch at each poll.
+        // Hold a partial batch until its oldest alert is `interval` old. Peek at just that alert,
+        // to avoid reading the whole batch on every poll.
         let is_partial_batch = accepted.saturating_sub(after.number) < self.batch_alerts_max as u64;
         if is_partial_batch
             && !interval.is_zero()
@@ -186,7 +186,7 @@ impl<M: Members> ArchiveWorker<M> {
 
         let page = self.read(Some(after), self.batch_alerts_max).await?;
 
-        // A page without a last position is empty: the archive is up to date.
+        // An empty page means the archive is up to date.
         let Some(through) = page.through else {
             self.record_success(&[]);
             return Ok(POLL_INTERVAL);
@@ -198,8 +198,8 @@ impl<M: Members> ArchiveWorker<M> {
             .await
     }
 
-    /// Sends the alerts between the cursors `after` and `through`, and commits `through` as the new
-    /// cursor. Returns the pause before the next batch.
+    /// Sends the alerts between `after` and `through`, and commits `through` as the new cursor.
+    /// Returns the delay before the next batch.
     async fn send_batch(
         &mut self,
         archive: &dyn Archive,
@@ -207,17 +207,16 @@ impl<M: Members> ArchiveWorker<M> {
         after: ArchiveCursor,
         through: ArchiveCursor,
     ) -> anyhow::Result<Duration> {
-        // `given_up` has the single alerts that the archive has rejected for good; they are
-        // skipped. A permanent error means that it has rejected a batch of several alerts as a
-        // whole.
-        let doubts_outage = self.circuit_breaker.is_open()
+        // Individually rejected alerts are dead-lettered. A permanent error means that the archive
+        // rejected a multi-alert batch as a whole.
+        let suspect_content = self.circuit_breaker.is_open()
             || self
                 .rejected_at
-                .is_some_and(|at| at.elapsed() < DOUBT_DURATION);
-        let given_up = match store_or_give_up(archive, alerts, doubts_outage).await {
-            Ok(given_up) => given_up,
+                .is_some_and(|at| at.elapsed() < SUSPECT_CONTENT_PERIOD);
+        let dead_letters = match store_or_skip(archive, alerts, suspect_content).await {
+            Ok(dead_letters) => dead_letters,
             Err(DeliveryError::Permanent { .. }) => {
-                // The batch is halved until the alert that the archive rejects is alone in it.
+                // Bisect the batch to isolate the rejected alert.
                 self.batch_alerts_max = alerts.len() / 2;
                 self.rejected_at = Some(Instant::now());
                 return Ok(Duration::ZERO);
@@ -227,8 +226,8 @@ impl<M: Members> ArchiveWorker<M> {
                 source,
                 ..
             }) => {
-                // Retry with exactly the same alerts. If the retry had more, the failed request
-                // could arrive late and overwrite the stored object with a shorter one.
+                // Retry with exactly the same alerts. If the retry included more alerts, the failed
+                // request could arrive late and overwrite the stored object with a shorter one.
                 self.batch_alerts_max = alerts.len().max(1);
                 return Ok(self.record_failure(retry_after, &source));
             }
@@ -236,22 +235,21 @@ impl<M: Members> ArchiveWorker<M> {
 
         // After a success, the batch size grows back. `archive_next` applies the upper limit.
         self.batch_alerts_max *= 2;
-        self.record_success(&given_up);
+        self.record_success(&dead_letters);
 
         let components = self.cluster.components();
         if let Some(warning) = archive.take_warning() {
-            components.warn(&self.component, &warning, LOSS_SHOWN);
+            components.warn(&self.component, &warning, LOSS_WARNING_DURATION);
         }
 
-        // The cursors count alerts. If they are further apart than the batch is long, alerts are
-        // missing.
+        // If the cursor advanced by more than the batch size, alerts are missing.
         let sent = alerts.len() as u64;
         if through.number > after.number + sent {
-            let reason = "it has missed alerts that no member has in its history";
-            components.warn(&self.component, reason, LOSS_SHOWN);
+            let reason = "skipped alerts that are missing from every member's history";
+            components.warn(&self.component, reason, LOSS_WARNING_DURATION);
         }
 
-        let rejected: Vec<AlertId> = given_up
+        let rejected: Vec<AlertId> = dead_letters
             .iter()
             .filter_map(|alert| alert.alert_id.parse().ok())
             .collect();
@@ -265,8 +263,7 @@ impl<M: Members> ArchiveWorker<M> {
         .await
     }
 
-    /// Commits the position at which a new archive begins, and returns the pause before its first
-    /// batch.
+    /// Commits a new archive's starting position, and returns the delay before its first batch.
     async fn commit_first_cursor(
         &self,
         archive: &dyn Archive,
@@ -285,14 +282,15 @@ impl<M: Members> ArchiveWorker<M> {
         .await
     }
 
-    /// Returns the position before the first alert of a new archive, so that every later gap counts
-    /// as missed. Returns `None` if the archive begins with the oldest alert and there is none yet.
+    /// Returns the position just before a new archive's first alert, so that any later gap is
+    /// reported as missed. Returns `None` if the archive starts from the oldest alert and the
+    /// history is empty.
     async fn first_cursor(
         &self,
         archive: &dyn Archive,
         accepted: u64,
     ) -> anyhow::Result<Option<ArchiveCursor>> {
-        if !archive.gets_earlier_alerts() {
+        if !archive.wants_backfill() {
             return Ok(Some(ArchiveCursor {
                 received_at: self.added_at,
                 number: accepted,
@@ -308,7 +306,7 @@ impl<M: Members> ArchiveWorker<M> {
         }))
     }
 
-    /// Whether a batch that is not full has to wait for further alerts.
+    /// Whether a partial batch should wait for more alerts.
     fn must_wait(&self, alerts: &[ArchiveAlert], interval: Duration) -> bool {
         !interval.is_zero()
             && alerts
@@ -339,9 +337,8 @@ impl<M: Members> ArchiveWorker<M> {
         Ok(Duration::ZERO)
     }
 
-    /// Reports a failure, and returns the pause before the retry. `asked` is the pause that the
-    /// archive has requested.
-    fn record_failure(&mut self, asked: Option<Duration>, error: &anyhow::Error) -> Duration {
+    /// Reports a failure and returns the retry delay.
+    fn record_failure(&mut self, retry_after: Option<Duration>, error: &anyhow::Error) -> Duration {
         let error = format!("{error:#}");
         warn!(
             receiver = &*self.name,
@@ -352,32 +349,32 @@ impl<M: Members> ArchiveWorker<M> {
             .set(&self.component, State::Failed, &error);
 
         self.circuit_breaker
-            .failed(asked, Instant::now(), &mut rand::rng());
+            .record_failure(retry_after, Instant::now(), &mut rand::rng());
         self.circuit_breaker
-            .pause(Instant::now())
+            .remaining_backoff(Instant::now())
             .unwrap_or_default()
             .max(RETRY_DELAY_MIN)
     }
 
-    /// Marks the archive as available, and reports the alerts that it has rejected.
-    fn record_success(&mut self, given_up: &[RejectedAlert]) {
+    /// Marks the archive as available and reports any alerts that it rejected.
+    fn record_success(&mut self, dead_letters: &[RejectedAlert]) {
         let receiver = &*self.name;
         if self.circuit_breaker.is_open() {
             info!(receiver, "archive is available again");
         }
-        self.circuit_breaker.succeeded();
+        self.circuit_breaker.record_success();
         self.cluster
             .components()
             .set(&self.component, State::Ok, "");
 
-        for RejectedAlert { alert_id, reason } in given_up {
+        for RejectedAlert { alert_id, reason } in dead_letters {
             error!(receiver, alert = alert_id, reason, "archive rejected alert");
             self.rejected_at = Some(Instant::now());
             let command = format!("tiercelctl dead-letters resend --receiver {receiver}");
-            let reason = format!("dead-lettered an alert, which `{command}` sends again: {reason}");
+            let reason = format!("dead-lettered an alert (resend it with `{command}`): {reason}");
             self.cluster
                 .components()
-                .warn(&self.component, &reason, LOSS_SHOWN);
+                .warn(&self.component, &reason, LOSS_WARNING_DURATION);
         }
     }
 }

@@ -1,73 +1,81 @@
-//! Limits the attempts to a receiver: several at a time while it works, a single one after each
-//! pause while it fails.
+//! Limits delivery attempts per receiver. A healthy receiver gets several concurrent attempts, and
+//! a failing one gets a single attempt after each backoff.
 
 use std::time::{Duration, Instant};
 
 use rand::Rng;
 
-/// Concurrent attempts to a working receiver.
+/// Maximum concurrent attempts for a healthy receiver.
 pub(super) const ATTEMPTS_MAX: usize = 8;
 
 /// Consecutive failures that open the circuit breaker.
 const FAILURES_TO_OPEN: u32 = 3;
 
-/// Shortest pause after a failure.
+/// Minimum backoff after a failure.
 const DELAY_MIN: Duration = Duration::from_secs(1);
-/// Longest pause after a failure. It is short enough that, within a minute after its repair, a
-/// receiver gets its notifications and all members show it as ok.
+/// Maximum backoff after a failure. Short enough that a receiver gets its notifications, and shows
+/// as healthy on all members, within a minute of recovering.
 const DELAY_MAX: Duration = Duration::from_secs(45);
-/// Longest pause that a receiver can ask for.
-const ASKED_MAX: Duration = Duration::from_secs(60);
+/// Maximum delay that a receiver can request.
+const RETRY_AFTER_MAX: Duration = Duration::from_secs(60);
 
-/// The recent results of a receiver.
+/// Tracks a receiver's recent failures.
 #[derive(Debug, Default)]
 pub(super) struct CircuitBreaker {
     failures: u32,
-    /// Pauses since the last success.
-    pauses: u32,
-    paused_until: Option<Instant>,
+    /// Backoffs since the last success.
+    backoffs: u32,
+    backoff_until: Option<Instant>,
 }
 
 impl CircuitBreaker {
     /// Returns the number of concurrent attempts that are allowed now.
     pub(super) fn attempts_max(&self, now: Instant) -> usize {
-        match self.paused_until {
+        match self.backoff_until {
             Some(until) if now < until => 0,
             Some(_) | None if self.failures >= FAILURES_TO_OPEN => 1,
             Some(_) | None => ATTEMPTS_MAX,
         }
     }
 
-    /// Returns the rest of the current pause.
-    pub(super) fn pause(&self, now: Instant) -> Option<Duration> {
-        self.paused_until
+    /// Returns the time left in the current backoff, if any.
+    pub(super) fn remaining_backoff(&self, now: Instant) -> Option<Duration> {
+        self.backoff_until
             .map(|until| until.saturating_duration_since(now))
-            .filter(|pause| !pause.is_zero())
+            .filter(|remaining| !remaining.is_zero())
     }
 
-    /// Ends the pause, because a user asked for a retry. The next failure starts a longer one.
-    pub(super) fn end_pause(&mut self) {
-        self.paused_until = None;
+    /// Cancels the current backoff when a user requests a retry. The next failure starts a longer
+    /// backoff.
+    pub(super) fn cancel_backoff(&mut self) {
+        self.backoff_until = None;
     }
 
-    pub(super) fn succeeded(&mut self) {
+    pub(super) fn record_success(&mut self) {
         *self = Self::default();
     }
 
-    /// Records a failure. `asked` is the pause that the receiver has requested, if any.
-    pub(super) fn failed(&mut self, asked: Option<Duration>, now: Instant, random: &mut impl Rng) {
+    /// Records a failure. `retry_after` is the delay that the receiver requested, if any.
+    pub(super) fn record_failure(
+        &mut self,
+        retry_after: Option<Duration>,
+        now: Instant,
+        random: &mut impl Rng,
+    ) {
         self.failures = self.failures.saturating_add(1);
 
-        // Only a failure outside a pause increases the backoff. An attempt that fails during a
-        // pause started before that pause, and fails for the same cause.
+        // Failures during a backoff don't extend it. Those attempts were already in flight and
+        // failed for the same reason.
         let mut backoff = None;
-        if self.failures >= FAILURES_TO_OPEN && self.pause(now).is_none() {
-            self.pauses = self.pauses.saturating_add(1);
-            backoff = Some(delay(self.pauses, random));
+        if self.failures >= FAILURES_TO_OPEN && self.remaining_backoff(now).is_none() {
+            self.backoffs = self.backoffs.saturating_add(1);
+            backoff = Some(delay(self.backoffs, random));
         }
 
-        if let Some(pause) = asked.max(backoff) {
-            self.paused_until = self.paused_until.max(Some(now + pause.min(ASKED_MAX)));
+        if let Some(wait) = retry_after.max(backoff) {
+            self.backoff_until = self
+                .backoff_until
+                .max(Some(now + wait.min(RETRY_AFTER_MAX)));
         }
     }
 
@@ -77,13 +85,13 @@ impl CircuitBreaker {
     }
 }
 
-/// Returns the delay before attempt `attempts + 1`. The delay is random, so that retries are
-/// spread, and its upper bound triples with each attempt.
+/// Returns the delay before attempt `attempts + 1`. The delay is jittered to spread out retries,
+/// and its upper bound triples with each attempt.
 pub(super) fn delay(attempts: u32, random: &mut impl Rng) -> Duration {
-    let longest = DELAY_MIN
+    let upper_bound = DELAY_MIN
         .saturating_mul(3_u32.saturating_pow(attempts.min(10)))
         .min(DELAY_MAX);
-    random.random_range(DELAY_MIN..=longest)
+    random.random_range(DELAY_MIN..=upper_bound)
 }
 
 #[cfg(test)]
@@ -94,53 +102,59 @@ mod tests {
     use super::*;
 
     #[test]
-    fn receiver_that_keeps_failing_is_tried_once_after_each_pause() {
+    fn open_breaker_allows_one_attempt_per_backoff() {
         let mut random = StdRng::seed_from_u64(1);
         let mut circuit_breaker = CircuitBreaker::default();
         let now = Instant::now();
         for _ in 0..FAILURES_TO_OPEN - 1 {
-            circuit_breaker.failed(None, now, &mut random);
+            circuit_breaker.record_failure(None, now, &mut random);
             assert_eq!(circuit_breaker.attempts_max(now), ATTEMPTS_MAX);
         }
-        circuit_breaker.failed(None, now, &mut random);
+        circuit_breaker.record_failure(None, now, &mut random);
         assert_eq!(circuit_breaker.attempts_max(now), 0);
-        let pause = circuit_breaker.pause(now).unwrap();
-        assert!((DELAY_MIN..=DELAY_MAX).contains(&pause));
-        assert_eq!(circuit_breaker.attempts_max(now + pause), 1);
-        circuit_breaker.end_pause();
+        let backoff = circuit_breaker.remaining_backoff(now).unwrap();
+        assert!((DELAY_MIN..=DELAY_MAX).contains(&backoff));
+        assert_eq!(circuit_breaker.attempts_max(now + backoff), 1);
+        circuit_breaker.cancel_backoff();
         assert_eq!(circuit_breaker.attempts_max(now), 1);
-        circuit_breaker.succeeded();
+        circuit_breaker.record_success();
         assert_eq!(circuit_breaker.attempts_max(now), ATTEMPTS_MAX);
     }
 
     #[test]
-    fn attempts_that_fail_together_do_not_silence_a_receiver_for_a_minute() {
+    fn concurrent_failures_increase_backoff_only_once() {
         let random = &mut StdRng::seed_from_u64(1);
         let now = Instant::now();
         for _ in 0..50 {
             let mut circuit_breaker = CircuitBreaker::default();
-            (0..ATTEMPTS_MAX).for_each(|_| circuit_breaker.failed(None, now, random));
-            let first = circuit_breaker.pause(now).unwrap();
+            (0..ATTEMPTS_MAX).for_each(|_| circuit_breaker.record_failure(None, now, random));
+            let first = circuit_breaker.remaining_backoff(now).unwrap();
             assert!(first <= 3 * DELAY_MIN, "{first:?}");
-            circuit_breaker.failed(None, now + first, random);
-            let second = circuit_breaker.pause(now + first).unwrap();
+            circuit_breaker.record_failure(None, now + first, random);
+            let second = circuit_breaker.remaining_backoff(now + first).unwrap();
             assert!(second <= 9 * DELAY_MIN, "{second:?}");
         }
     }
 
     #[test]
-    fn pause_that_the_receiver_asks_for_is_kept() {
+    fn honors_retry_after_up_to_the_limit() {
         let mut random = StdRng::seed_from_u64(1);
         let mut circuit_breaker = CircuitBreaker::default();
         let now = Instant::now();
-        circuit_breaker.failed(Some(Duration::from_secs(7)), now, &mut random);
-        assert_eq!(circuit_breaker.pause(now), Some(Duration::from_secs(7)));
-        circuit_breaker.failed(Some(Duration::from_secs(86_400)), now, &mut random);
-        assert_eq!(circuit_breaker.pause(now), Some(ASKED_MAX));
+        circuit_breaker.record_failure(Some(Duration::from_secs(7)), now, &mut random);
+        assert_eq!(
+            circuit_breaker.remaining_backoff(now),
+            Some(Duration::from_secs(7))
+        );
+        circuit_breaker.record_failure(Some(Duration::from_secs(86_400)), now, &mut random);
+        assert_eq!(
+            circuit_breaker.remaining_backoff(now),
+            Some(RETRY_AFTER_MAX)
+        );
     }
 
     #[test]
-    fn delays_grow_and_stay_in_their_bounds() {
+    fn delays_stay_within_bounds() {
         let mut random = StdRng::seed_from_u64(1);
         for attempts in 0..40 {
             for _ in 0..50 {

@@ -1,6 +1,6 @@
-//! Reads and changes the claims on notifications in the replicated state.
+//! Reads and updates notification claims in the replicated state.
 //!
-//! A claim permits one leader to make one attempt to send a notification within a limited time.
+//! A claim gives one leader a limited time to make one delivery attempt.
 
 use std::time::Duration;
 
@@ -11,15 +11,15 @@ use tiercel_state::{
 };
 use tracing::warn;
 
-use super::advice::{self, Advice};
+use super::advice::{self, AdviceCache};
 
-/// The access of the dispatcher and its workers to claims and their results.
+/// The handle that the dispatcher and its workers use to claim notifications and commit results.
 #[derive(Debug, Clone)]
 pub(super) struct ClaimStore {
     pub(super) cluster: Cluster,
-    /// A random number that distinguishes this process from earlier runs of the same node.
+    /// A random number that distinguishes this process from earlier runs of the same member.
     run: u64,
-    advice: Advice,
+    advice: AdviceCache,
 }
 
 impl ClaimStore {
@@ -27,21 +27,22 @@ impl ClaimStore {
         Self {
             cluster,
             run: rand::random(),
-            advice: Advice::default(),
+            advice: AdviceCache::default(),
         }
     }
 
-    /// Returns this node as the owner of claims; `None` if it is not the leader or has no quorum.
+    /// Returns this member's identity as a claim owner, or `None` if it isn't the leader or has no
+    /// quorum.
     pub(super) fn owner(&self) -> Option<Owner> {
-        let term = self.cluster.leads().ok()?;
+        let term = self.cluster.ensure_leader().ok()?;
         Some(Owner {
             term,
-            node: self.cluster.node(),
+            member_id: self.cluster.member_id(),
             run: self.run,
         })
     }
 
-    /// Returns the current time of the log.
+    /// Returns the current cluster time.
     pub(super) fn now(&self) -> UnixMillis {
         self.cluster.now()
     }
@@ -52,7 +53,7 @@ impl ClaimStore {
             .read(|state| state.due(receiver, now, count_max))
     }
 
-    /// Returns when a user last asked for a retry without a pause.
+    /// Returns when a user last requested an immediate retry.
     pub(super) fn retry_requested_at(&self, receiver: &str) -> Option<UnixMillis> {
         self.cluster.read(|state| {
             state
@@ -62,11 +63,16 @@ impl ClaimStore {
         })
     }
 
-    pub(super) fn claims_of(&self, owner: Owner, receiver: &Text) -> Vec<(NotificationId, u32)> {
-        self.cluster.read(|state| state.claims_of(owner, receiver))
+    pub(super) fn claims_held_by(
+        &self,
+        owner: Owner,
+        receiver: &Text,
+    ) -> Vec<(NotificationId, u32)> {
+        self.cluster
+            .read(|state| state.claims_held_by(owner, receiver))
     }
 
-    /// Returns the notification if the owner still has the claim for this attempt.
+    /// Returns the notification if `owner` still holds the claim for this attempt.
     pub(super) fn notification(
         &self,
         owner: Owner,
@@ -81,32 +87,34 @@ impl ClaimStore {
         Some(notification.map(|notification| self.with_advice(notification)))
     }
 
-    /// Adds the advice from the description of the rule, if the cluster knows the agent's rules.
+    /// Adds the advice from the rule's description, if the cluster has the agent's rules.
     fn with_advice(&self, notification: Notification) -> Notification {
         let content = &notification.content;
-        let rules = self.cluster.read(|state| advice::rules_of(state, content));
+        let rules = self
+            .cluster
+            .read(|state| advice::sender_rules(state, content));
         Notification {
             advice: rules.and_then(|rules| self.advice.get(&rules, content.rule())),
             ..notification
         }
     }
 
-    /// Claims notifications for the time `valid`. Returns each granted claim as the notification
-    /// and the number of its attempt.
+    /// Claims notifications for `ttl`. Returns the notification ID and attempt number for each
+    /// granted claim.
     pub(super) async fn claim(
         self,
         owner: Owner,
-        valid: Duration,
+        ttl: Duration,
         ids: Vec<NotificationId>,
     ) -> Vec<(NotificationId, u32)> {
         let command = Command::Claim {
             at: self.now(),
             owner,
-            valid_ms: u64::try_from(valid.as_millis()).unwrap_or(u64::MAX),
+            valid_ms: u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX),
             ids,
         };
 
-        // The state always answers a claim with `Claimed`. Any other reply grants nothing.
+        // The reply is always `Claimed`. Treat anything else as granting nothing.
         match self.cluster.propose(command).await {
             Ok((_, Reply::Claimed(granted))) => granted,
             Ok((
@@ -123,7 +131,7 @@ impl ClaimStore {
         }
     }
 
-    /// Commits the results of attempts. Returns them if it is unknown whether they were committed.
+    /// Commits attempt results. Returns them to the caller if they may not have been committed.
     pub(super) async fn complete(
         self,
         owner: Owner,

@@ -1,5 +1,5 @@
-//! Starts a worker for each receiver and wakes it, expires the claims of previous leaders, and
-//! commits clock ticks.
+//! Starts and wakes a worker for each receiver, expires previous leaders' claims, and commits clock
+//! ticks.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -21,15 +21,16 @@ use super::expired_claims::ExpiredClaims;
 use super::receiver_worker::{ReceiverWorker, Shutdown, Wake};
 use crate::progress;
 
-/// Interval of checks for due notifications.
+/// How often to check for due notifications.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 const MAILBOX_MESSAGES_MAX: usize = 16;
 
-/// Interval of the warning about a receiver that this node cannot use.
+/// Minimum interval between warnings about unusable receivers.
 const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 
-/// Starts the dispatcher on the current actix arbiter. It only sends while this node is the leader.
+/// Starts the dispatcher on the current actix arbiter. It sends only while this member is the
+/// leader.
 pub fn start(cluster: Cluster, config: CurrentConfig) -> Dispatch {
     let dispatcher = Dispatcher {
         claim_store: ClaimStore::new(cluster),
@@ -52,12 +53,13 @@ pub struct Dispatch {
 }
 
 impl Dispatch {
-    /// Starts no more attempts, and returns when the results of the current ones are committed.
+    /// Stops starting new attempts, and waits for the results of in-flight attempts to be
+    /// committed.
     pub async fn shutdown(&self) {
-        let (finished, is_finished) = oneshot::channel();
-        if self.dispatcher.send(ShutdownAll(finished)).await.is_ok() {
+        let (done_tx, done_rx) = oneshot::channel();
+        if self.dispatcher.send(ShutdownAll(done_tx)).await.is_ok() {
             // An error means that the actor has stopped.
-            drop(is_finished.await);
+            drop(done_rx.await);
         }
     }
 }
@@ -72,18 +74,17 @@ pub(super) struct Dispatcher {
     config: CurrentConfig,
     workers: BTreeMap<Text, Addr<ReceiverWorker>>,
     expired_claims: ExpiredClaims,
-    /// Whether a clock tick or an expiry of claims is being committed.
+    /// Whether a clock tick or claim expiration is being committed.
     proposing: bool,
-    /// When the last warning about a receiver that this node cannot use was logged.
+    /// When the last warning about an unusable receiver was logged.
     warned_at: Option<Instant>,
-    /// Whether the node is stopping.
     shutting_down: bool,
 }
 
-/// There is a new notification.
+/// Signals that a notification was queued.
 struct NotificationsPending;
 
-/// The leader has changed.
+/// Signals a leader change.
 struct LeadershipChanged(Leadership);
 
 impl Dispatcher {
@@ -101,8 +102,8 @@ impl Dispatcher {
         }
     }
 
-    /// Wakes the workers with pending notifications. Notifications to a receiver that this node
-    /// cannot use stay pending, because the next leader may have the missing file.
+    /// Wakes workers that have pending notifications. If this member can't use a receiver because a
+    /// file is missing, the notifications remain pending, since the next leader may have that file.
     fn wake_workers(&mut self) {
         let pending: Vec<Text> = self
             .claim_store
@@ -112,7 +113,7 @@ impl Dispatcher {
 
         for receiver in pending {
             if config.notifier(&receiver).is_none() {
-                self.warn_unknown_receiver(&receiver);
+                self.warn_unusable_receiver(&receiver);
                 continue;
             }
             let worker = self.workers.entry(receiver.clone()).or_insert_with(|| {
@@ -134,7 +135,7 @@ impl Dispatcher {
             .is_some_and(InstrumentedNotifier::is_at_most_once)
     }
 
-    fn warn_unknown_receiver(&mut self, receiver: &str) {
+    fn warn_unusable_receiver(&mut self, receiver: &str) {
         if self
             .warned_at
             .is_none_or(|at| at.elapsed() >= WARNING_INTERVAL)
@@ -142,13 +143,14 @@ impl Dispatcher {
             self.warned_at = Some(Instant::now());
             error!(
                 receiver,
-                "notifications are pending for a receiver that this node cannot use; `/readyz` shows the reason"
+                "notifications are pending for a receiver that this member cannot use; see \
+                 `/readyz` for the reason"
             );
         }
     }
 
-    /// Proposes to expire the claims of previous leaders, or else to confirm a jump of the time, or
-    /// else a clock tick if the state has something to do at this time.
+    /// Proposes at most one maintenance command. In priority order: expire previous leaders'
+    /// claims, confirm a clock jump, or tick the clock if the state has work due.
     fn tick(&mut self, owner: Owner, ctx: &mut Context<Self>) {
         let at = self.claim_store.now();
         let (claims, tick_due) = self.claim_store.cluster.read(|state| {
@@ -160,10 +162,10 @@ impl Dispatcher {
         let command = if !attempts.is_empty() {
             info!(
                 count = attempts.len(),
-                "expired claims of the previous leader"
+                "expiring the previous leader's claims"
             );
 
-            // An expired attempt may have arrived, so it is not repeated for at-most-once
+            // An expired attempt may have been delivered, so don't retry it for at-most-once
             // receivers.
             let (failed, retried) = attempts
                 .into_iter()
@@ -211,7 +213,7 @@ impl Actor for Dispatcher {
             WatchStream::new(self.claim_store.cluster.leadership()).map(LeadershipChanged),
         );
         ctx.run_interval(POLL_INTERVAL, |dispatcher, ctx| dispatcher.poll(ctx));
-        // The workers run on the same thread, so this also shows whether one of them is stuck.
+        // The workers run on the same thread, so this also detects a stuck worker.
         progress::report(
             ctx,
             self.claim_store.cluster.components().clone(),
@@ -225,16 +227,16 @@ impl StreamHandler<NotificationsPending> for Dispatcher {
         self.poll(ctx);
     }
 
-    /// The stream ends when the node stops. The actor must not stop with it, because
-    /// [`Dispatch::shutdown`] waits for its response.
+    /// The stream ends on shutdown. Keep the actor running, because [`Dispatch::shutdown`] waits
+    /// for its response.
     fn finished(&mut self, _: &mut Self::Context) {}
 }
 
 impl StreamHandler<LeadershipChanged> for Dispatcher {
     fn handle(&mut self, change: LeadershipChanged, ctx: &mut Self::Context) {
         match change.0 {
-            Leadership::Here { .. } => self.poll(ctx),
-            Leadership::Elsewhere { .. } | Leadership::Nowhere => self.expired_claims.clear(),
+            Leadership::Local { .. } => self.poll(ctx),
+            Leadership::Remote { .. } | Leadership::Unknown => self.expired_claims.clear(),
         }
     }
 
@@ -249,13 +251,13 @@ impl Handler<ShutdownAll> for Dispatcher {
         let workers: Vec<_> = std::mem::take(&mut self.workers).into_values().collect();
 
         let shutdown_all = async move {
-            let shutting_down = workers.iter().map(async |worker| {
-                let (finished, is_finished) = oneshot::channel();
-                if worker.send(Shutdown(finished)).await.is_ok() {
-                    drop(is_finished.await);
+            let shutdowns = workers.iter().map(async |worker| {
+                let (done_tx, done_rx) = oneshot::channel();
+                if worker.send(Shutdown(done_tx)).await.is_ok() {
+                    drop(done_rx.await);
                 }
             });
-            join_all(shutting_down).await;
+            join_all(shutdowns).await;
             shutdown.0.send(()).ok();
         };
         ctx.spawn(shutdown_all.into_actor(self).map(|(), _, ctx| ctx.stop()));

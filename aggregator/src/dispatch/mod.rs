@@ -1,7 +1,7 @@
-//! Sends notifications, on the leader only: claims them through the log, sends them, and commits
+//! Notification dispatch. The leader claims notifications through the log, sends them, and commits
 //! the results.
 //!
-//! Each receiver has its own worker, so that a failing receiver never delays another one.
+//! Each receiver has its own worker, so a failing receiver never delays the others.
 
 mod advice;
 pub mod archives;
@@ -9,8 +9,8 @@ mod circuit_breaker;
 mod claim_store;
 mod dispatcher;
 mod expired_claims;
+mod minimal_fallback;
 mod receiver_worker;
-mod refusals;
 mod rejections;
 mod window;
 

@@ -1,15 +1,15 @@
-//! How many notifications a worker claims in advance.
+//! An adaptive window that limits how many notifications a worker claims ahead of time.
 
 use super::circuit_breaker::ATTEMPTS_MAX;
 
-/// Limit for the claims that one worker holds. If this node fails, all their results are unknown.
+/// Maximum number of claims per worker. If this member fails, all of their outcomes are unknown.
 const CLAIMS_MAX: usize = 256;
 
-/// The number of notifications that a worker may claim in advance.
+/// The number of notifications that a worker may claim ahead of time.
 ///
 /// Each claim costs a log entry, so it should cover as many notifications as the receiver processes
-/// during one commit. The window doubles if the receiver ran out of work while a claim was being
-/// committed, and halves if much work was left.
+/// during one commit. The window doubles if the receiver ran out of work during the commit, and
+/// halves if there was a backlog.
 #[derive(Debug)]
 pub(super) struct Window(usize);
 
@@ -25,12 +25,12 @@ impl Window {
         self.0
     }
 
-    /// Adapts the window after a claim that filled it was granted. `left` is the number of earlier
-    /// claims that are not completed yet.
-    pub(super) fn granted(&mut self, left: usize) {
-        if left < ATTEMPTS_MAX {
+    /// Resizes the window after a claim that filled it is granted. `outstanding` is the number of
+    /// earlier claims that haven't completed.
+    pub(super) fn adjust(&mut self, outstanding: usize) {
+        if outstanding < ATTEMPTS_MAX {
             self.0 = (self.0 * 2).min(CLAIMS_MAX);
-        } else if left > self.0 / 4 {
+        } else if outstanding > self.0 / 4 {
             self.0 = (self.0 / 2).max(ATTEMPTS_MAX);
         }
     }
@@ -40,26 +40,25 @@ impl Window {
 mod tests {
     use super::*;
 
-    /// Simulates a worker that claims whenever half of its window is free, and returns the final
-    /// size of the window. The receiver processes `taken_meanwhile` notifications while one claim
-    /// is being committed.
-    fn settle(taken_meanwhile: usize) -> usize {
+    /// Simulates a worker that claims whenever half its window is free, and returns the final
+    /// window size.
+    fn settle(sent_per_commit: usize) -> usize {
         let mut window = Window::default();
         let mut claimed = 0_usize;
         for _ in 0..100 {
-            let asked = window.claims_max().saturating_sub(claimed);
-            let left = claimed.saturating_sub(taken_meanwhile);
-            window.granted(left);
-            claimed = (left + asked).min(window.claims_max() / 2);
+            let requested = window.claims_max().saturating_sub(claimed);
+            let outstanding = claimed.saturating_sub(sent_per_commit);
+            window.adjust(outstanding);
+            claimed = (outstanding + requested).min(window.claims_max() / 2);
         }
         window.claims_max()
     }
 
     #[test]
-    fn window_follows_what_the_receiver_takes_during_a_claim() {
+    fn window_tracks_receiver_throughput() {
         assert!(
             settle(0) <= 2 * ATTEMPTS_MAX,
-            "little waits in front of a slow receiver"
+            "a slow receiver should get a small window"
         );
         assert!((40..=80).contains(&settle(20)), "{}", settle(20));
         assert_eq!(settle(10_000), CLAIMS_MAX);

@@ -1,40 +1,40 @@
-//! Alerts about components: one when an outage lasts, and one when it has ended.
+//! Component health alerts: one when an outage persists, and another on recovery.
 
 use std::collections::BTreeMap;
 
 use tiercel_alert::{Alert, FieldValue, Priority, Text};
 use tiercel_health::{Component, State};
-use tiercel_raft::{MEMBERS, NodeId, describe_component};
+use tiercel_raft::{MEMBERS, MemberId, describe_component};
 use tiercel_state::{Agent, AgentState, Agents, COMPONENT_STATE_FIELD, UnixMillis, internal_alert};
 
 use crate::ingest::IDENTITY_COMPONENT;
 
-/// An outage is reported after this many rounds of one second. Retries cover shorter outages.
+/// Number of one-second rounds before an outage is reported. Retries cover shorter outages.
 const ROUNDS_MIN: u32 = 20;
 
-/// The same for the component `members`. Restarting a member, or adding one, takes less time.
+/// The threshold for the `members` component, which leaves enough time to restart or add a member.
 const MEMBERS_ROUNDS_MIN: u32 = 180;
 
-/// The components of members that raise no alerts, because other alerts say the same: those about
-/// `members`, and those about each agent.
-const WITHOUT_ALERTS: [&str; 3] = ["member", "commits", super::AGENTS];
+/// Member components that don't raise alerts, because the `members` and per-agent alerts already
+/// cover them.
+const NON_ALERTING_COMPONENTS: [&str; 3] = ["member", "commits", super::AGENTS];
 
 /// The member or agent that a component belongs to.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Owner {
     /// A member, or the whole cluster if the ID is `None`.
-    Node(Option<NodeId>),
+    Member(Option<MemberId>),
     Agent(Text),
 }
 
-/// Components that are not ok, or whose recovery is not reported yet, by owner and name.
+/// Components that are unhealthy or whose recovery hasn't been reported, keyed by owner and name.
 #[derive(Debug, Default)]
 pub(super) struct Outages(BTreeMap<(Owner, String), Outage>);
 
 #[derive(Debug)]
 struct Outage {
     component: Component,
-    /// For how many rounds the outage has been tracked.
+    /// Number of rounds since the outage was first seen.
     rounds: u32,
     /// The state that the last alert reported; `Ok` before the first alert.
     reported: State,
@@ -55,17 +55,21 @@ fn rounds_min(component: &Component) -> u32 {
 }
 
 impl Outages {
-    /// Returns the components of connected agents that are not ok, and those that have recovered.
-    pub(super) fn of_agents(&self, agents: &Agents, now: UnixMillis) -> Vec<(Owner, Component)> {
+    /// Returns the unhealthy and recovered components of all connected agents.
+    pub(super) fn agent_components(
+        &self,
+        agents: &Agents,
+        now: UnixMillis,
+    ) -> Vec<(Owner, Component)> {
         let is_connected = |agent: &Agent| agent.state == AgentState::Connected;
         let mut components = BTreeMap::new();
 
-        // Agents only report problems. So the component of each known outage is assumed to be ok,
-        // and is replaced below if its agent still reports it.
+        // Agents report only problems, so start by assuming that every known outage has recovered.
+        // The loop below overwrites the ones that are still reported.
         for ((owner, name), outage) in &self.0 {
             if matches!(owner, Owner::Agent(agent) if agents.get(agent).is_some_and(is_connected)) {
-                let has_recovered_before = outage.component.state == State::Ok;
-                let since_ms = if has_recovered_before {
+                let already_recovered = outage.component.state == State::Ok;
+                let since_ms = if already_recovered {
                     outage.component.since_ms
                 } else {
                     now.0
@@ -91,21 +95,23 @@ impl Outages {
             .collect()
     }
 
-    /// Records the states of one round. The outage of a component that is not listed is dropped:
-    /// the component was removed, or its node does not respond.
+    /// Records one round of component states. Drops outages for unlisted components, which were
+    /// either removed or belong to an owner that isn't responding.
     pub(super) fn update(&mut self, components: impl IntoIterator<Item = (Owner, Component)>) {
-        let mut before = std::mem::take(&mut self.0);
+        let mut previous = std::mem::take(&mut self.0);
         for (owner, component) in components {
-            if matches!(owner, Owner::Node(_)) && WITHOUT_ALERTS.contains(&&*component.name) {
+            if matches!(owner, Owner::Member(_))
+                && NON_ALERTING_COMPONENTS.contains(&&*component.name)
+            {
                 continue;
             }
 
             let key = (owner, component.name.clone());
-            let (rounds, reported) = before
+            let (rounds, reported) = previous
                 .remove(&key)
                 .map_or((0, State::Ok), |outage| (outage.rounds, outage.reported));
 
-            // A recovery is only kept, and later reported, if the outage was long enough.
+            // Keep a recovery for reporting only if the outage lasted long enough.
             if component.state != State::Ok || rounds >= rounds_min(&component) {
                 let outage = Outage {
                     component,
@@ -128,16 +134,16 @@ impl Outages {
             .values_mut()
             .filter(|outage| outage.is_due())
             .for_each(|outage| outage.reported = outage.component.state);
-        self.forget_ended();
+        self.remove_recovered();
     }
 
-    pub(super) fn forget_ended(&mut self) {
+    pub(super) fn remove_recovered(&mut self) {
         self.0
             .retain(|_, outage| outage.component.state != State::Ok);
     }
 }
 
-/// Returns the internal alert that reports the state of a component of a member or an agent.
+/// Returns the internal alert for a component's current state.
 fn alert(owner: &Owner, component: &Component, now: UnixMillis) -> Alert {
     let (rule, priority) = match component.state {
         State::Failed => ("Tiercel internal: component failed", Priority::Error),
@@ -147,40 +153,45 @@ fn alert(owner: &Owner, component: &Component, now: UnixMillis) -> Alert {
 
     let text = |key: &str, value: &str| (Text::from(key), FieldValue::Text(value.into()));
     let owner_name = match owner {
-        // The node is `None` for a component of the whole cluster, such as a receiver.
-        Owner::Node(node) => node.map(|node| format!("member {node}")),
+        // Cluster-wide components, such as receivers, have no member ID.
+        Owner::Member(member_id) => member_id.map(|node| format!("member {node}")),
         Owner::Agent(name) => Some(format!("agent {name}")),
     };
 
-    // All alerts about one component have the same origin, so that its recovery resolves the
-    // incident of its outage. The origins of different agents differ in their host, while those of
-    // members need the node ID in their name. An agent chooses the names of its components, so the
-    // prefix `component` keeps it from resolving other incidents about its node.
+    // All alerts for a component share one origin, so that a recovery resolves the outage's
+    // incident. Agent origins already differ by host, but member origins need the member ID in
+    // their name. Agents choose their own component names, so the `component` prefix keeps an agent
+    // from resolving unrelated incidents on its node.
     let origin = match owner {
-        Owner::Node(Some(node)) => format!("{} of member {node}", component.name),
-        Owner::Node(None) => component.name.clone(),
+        Owner::Member(Some(member_id)) => format!("{} of member {member_id}", component.name),
+        Owner::Member(None) => component.name.clone(),
         Owner::Agent(_) => format!("component {}", component.name),
     };
 
-    // The start time in `component.outage` keeps a later outage from being a duplicate of this one.
+    // The start time in `component.outage` keeps a later outage from being deduplicated against
+    // this one.
     let mut fields = vec![
         text("component.name", &component.name),
         text("component.outage", &component.since_ms.to_string()),
     ];
     fields.extend(owner_name.map(|name| text("component.owner", &name)));
 
-    // A state field with the value `ok` resolves the incident. The identity component does not
-    // report that value, because a stolen certificate is still stolen after the second machine has
-    // stopped using it.
+    // A state of `ok` resolves the incident. Omit it for the identity component, because a stolen
+    // certificate is still compromised after the second machine stops using it.
     if component.name != IDENTITY_COMPONENT || component.state != State::Ok {
         fields.push(text(COMPONENT_STATE_FIELD, component.state.name()));
     }
     fields.push(text("origin.name", &origin));
 
     match owner {
-        Owner::Node(node) => Alert {
+        Owner::Member(member_id) => Alert {
             fields,
-            ..internal_alert(rule, priority, &describe_component(*node, component), now)
+            ..internal_alert(
+                rule,
+                priority,
+                &describe_component(*member_id, component),
+                now,
+            )
         },
         Owner::Agent(name) => {
             let message = format!("Agent {name}, {}", describe_component(None, component));
@@ -200,9 +211,9 @@ mod tests {
 
     use super::*;
 
-    /// Returns round and priority of the alerts for a component that has each state for some
-    /// rounds.
-    fn raised(states: &[(State, usize)]) -> Vec<(usize, Priority)> {
+    /// Holds a component in each state for the given number of rounds, and returns each alert's
+    /// round and priority.
+    fn alerts_for(states: &[(State, usize)]) -> Vec<(usize, Priority)> {
         let mut outages = Outages::default();
         let mut raised = Vec::new();
         for (round, state) in states
@@ -211,7 +222,7 @@ mod tests {
             .enumerate()
         {
             outages.update([(
-                Owner::Node(None),
+                Owner::Member(None),
                 Component {
                     state,
                     ..Component::default()
@@ -229,9 +240,9 @@ mod tests {
     }
 
     #[test]
-    fn only_outages_that_last_are_reported_and_each_once() {
+    fn reports_each_sustained_outage_once() {
         assert_eq!(
-            raised(&[
+            alerts_for(&[
                 (State::Failed, 19),
                 (State::Ok, 1),
                 (State::Failed, 19),
@@ -239,7 +250,7 @@ mod tests {
             ]),
             []
         );
-        let long = [
+        let long_outages = [
             (State::Failed, 100),
             (State::Degraded, 50),
             (State::Ok, 50),
@@ -251,10 +262,10 @@ mod tests {
             (150, Priority::Notice),
             (219, Priority::Error),
         ];
-        assert_eq!(raised(&long), expected);
+        assert_eq!(alerts_for(&long_outages), expected);
     }
 
-    fn recovery_of_agent(name: &str) -> Alert {
+    fn agent_recovery_alert(name: &str) -> Alert {
         let component = Component {
             name: name.to_owned(),
             state: State::Ok,
@@ -264,22 +275,22 @@ mod tests {
     }
 
     #[test]
-    fn agent_cannot_name_a_component_like_another_incident_about_its_node() {
-        let origin = recovery_of_agent("rules").identity("cluster", "").origin;
+    fn agent_component_name_cannot_spoof_another_origin() {
+        let origin = agent_recovery_alert("rules").identity("cluster", "").origin;
         assert_eq!(origin.to_string(), "web-1, component rules");
     }
 
     #[test]
-    fn incident_about_a_stolen_certificate_does_not_end_when_the_thief_is_gone() {
+    fn stolen_certificate_incident_does_not_auto_resolve() {
         let resolves = |name| {
-            let alert = recovery_of_agent(name);
+            let alert = agent_recovery_alert(name);
             StoredAlert::new(&alert, Sender::cluster(), Bytes::new()).is_recovery
         };
         assert_eq!(["spool", IDENTITY_COMPONENT].map(resolves), [true, false]);
     }
 
     #[test]
-    fn each_outage_is_a_finding_of_its_own() {
+    fn each_outage_is_a_separate_finding() {
         let fingerprint = |since_ms, now| {
             let component = Component {
                 name: "history".to_owned(),
@@ -287,7 +298,7 @@ mod tests {
                 since_ms,
                 ..Component::default()
             };
-            alert(&Owner::Node(Some(1)), &component, UnixMillis(now))
+            alert(&Owner::Member(Some(1)), &component, UnixMillis(now))
                 .identity("cluster", "")
                 .fingerprint
         };
@@ -296,7 +307,7 @@ mod tests {
             fingerprint(first, first),
             fingerprint(first + 60_000, first + 60_000)
         );
-        // The next leader reports it again.
+        // If the next leader reports the same outage, the fingerprint is unchanged.
         assert_eq!(
             fingerprint(first, first),
             fingerprint(first, first + 60_000)

@@ -1,5 +1,5 @@
-//! Updates the states of components that do not report on their own, such as the history, and
-//! raises alerts about all components.
+//! Polls components that don't report their own health, such as the history, and raises alerts for
+//! all components.
 
 mod alerts;
 
@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
 
-use tiercel_health::{Component, LOSS_SHOWN, State};
+use tiercel_health::{Component, LOSS_WARNING_DURATION, State};
 use tiercel_history::History;
 use tiercel_raft::{Cluster, Health};
 use tiercel_state::{
@@ -22,27 +22,28 @@ use crate::ingest::{Parser, REVOCATION_COMPONENT};
 
 const ROUND_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The writer of the history counts as stuck after this time without progress. It may need seconds
-/// to apply the retention.
+/// The history writer is considered stuck after this long without progress. Applying retention can
+/// take several seconds.
 const HISTORY_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// A leader resigns when one of its components has been in a fatal state for this many rounds. One
-/// round is not enough: after a pause of the whole process, its actors only seem to be stuck.
+/// A leader steps down after a component has been in a fatal state for this many rounds. One round
+/// isn't enough, because actors briefly look stuck after the whole process is paused.
 const FATAL_ROUNDS_MAX: u32 = 5;
 
 const AGENTS: &str = "agents";
 const HISTORY: &str = "history";
 const INCIDENTS: &str = "incidents";
 
-/// A warning names at most this many senders.
-const SENDERS_NAMED_MAX: usize = 3;
+/// Maximum number of senders to list in a warning.
+const SENDERS_LISTED_MAX: usize = 3;
 
-/// How long the expiry of incidents is a warning: until the people of every shift have seen it.
-const EXPIRY_SHOWN: Duration = Duration::from_secs(24 * 3_600);
+/// How long to warn about expired incidents. Long enough for every shift to see the warning.
+const EXPIRY_WARNING_DURATION: Duration = Duration::from_secs(24 * 3_600);
 
-const UNAVAILABLE: &str = "the leader cannot use it; its component `config` has the reason";
+const UNAVAILABLE: &str =
+    "the leader cannot use this receiver; see the leader's `config` component for the reason";
 
-/// Monitors the components until `stop` is cancelled. Must be called inside a tokio runtime.
+/// Monitors the components until `stop` is canceled. Must be called inside a tokio runtime.
 pub fn start(cluster: Cluster, history: Arc<History>, parser: Parser, stop: CancellationToken) {
     let mut monitor = Monitor {
         cluster,
@@ -56,8 +57,8 @@ pub fn start(cluster: Cluster, history: Arc<History>, parser: Parser, stop: Canc
     tokio::spawn(async move {
         loop {
             monitor.round().await;
-            let pause = tokio::time::sleep(ROUND_INTERVAL);
-            if stop.run_until_cancelled(pause).await.is_none() {
+            let delay = tokio::time::sleep(ROUND_INTERVAL);
+            if stop.run_until_cancelled(delay).await.is_none() {
                 return;
             }
         }
@@ -74,40 +75,39 @@ struct Monitor {
 }
 
 impl Monitor {
-    /// Updates the components of this node, and tracks the outages of all members and agents.
+    /// Updates this member's components, and tracks outages across all members and agents.
     async fn round(&mut self) {
         let health = self.cluster.health();
 
-        // Update the components for the history, for the configuration (which shows warnings about
-        // custom fields), and for the receivers.
         self.update_history();
         self.update_agents();
         if let Some(warning) = self.parser.custom_data().take_warning() {
             self.cluster.components().warn(
                 tiercel_aggregator_config::sync::COMPONENT,
                 &warning,
-                LOSS_SHOWN,
+                LOSS_WARNING_DURATION,
             );
         }
         self.update_receivers(&health);
-        self.warn_of_dead_letters();
-        self.warn_of_exhausted_shares();
+        self.warn_about_dead_letters();
+        self.warn_about_exhausted_quotas();
 
         let now = self.cluster.now();
-        let of_agents = self
+        let agent_components = self
             .cluster
-            .read(|state| self.outages.of_agents(state.agents(), now));
-        let of_members = health
-            .components_of_cluster(self.cluster.node())
+            .read(|state| self.outages.agent_components(state.agents(), now));
+        let member_components = health
+            .all_components(self.cluster.member_id())
             .into_iter()
-            .map(|(node, component)| (Owner::Node(node), component.clone()));
-        self.outages.update(of_members.chain(of_agents));
+            .map(|(member_id, component)| (Owner::Member(member_id), component.clone()));
+        self.outages
+            .update(member_components.chain(agent_components));
 
-        // The leader raises all alerts, because a member that is stuck cannot raise its own. A
-        // follower only drops the outages that have ended. Without a leader, or if the alerts were
-        // not committed, the outages stay for the next round.
+        // The leader raises all alerts, because a stuck member can't raise its own. Followers just
+        // drop resolved outages. If there is no leader or the commit fails, the outages carry over
+        // to the next round.
         match self.cluster.status().leader {
-            Some(leader) if leader != self.cluster.node() => self.outages.forget_ended(),
+            Some(leader) if leader != self.cluster.member_id() => self.outages.remove_recovered(),
             Some(_) if self.raise_alerts().await => self.outages.mark_reported(),
             Some(_) | None => {}
         }
@@ -115,8 +115,8 @@ impl Monitor {
         self.resign_if_stuck(&health).await;
     }
 
-    /// Gives up the leadership if a fatal problem persists. A leader that cannot work would notify
-    /// no receiver, not even about its own problem.
+    /// Steps down if a fatal problem persists. A broken leader can't send any notifications, even
+    /// about its own failure.
     async fn resign_if_stuck(&mut self, health: &Health) {
         self.fatal_rounds = if health.components.iter().any(Component::is_fatal) {
             self.fatal_rounds + 1
@@ -129,8 +129,8 @@ impl Monitor {
         }
     }
 
-    /// Updates the component `agents`, which is degraded while any agent is offline or rejected.
-    /// Agents that are rejected because they were revoked do not count.
+    /// Updates the `agents` component, which is degraded while any agent is offline or rejected.
+    /// Agents that are rejected because they were revoked are ignored.
     fn update_agents(&self) {
         let mut offline = 0;
         let mut rejected = 0;
@@ -148,8 +148,8 @@ impl Monitor {
             return components.set(AGENTS, State::Ok, "");
         }
         let reason = format!(
-            "{offline} offline and {rejected} rejected; `tiercelctl agents list` shows them, and `tiercelctl agents \
-             remove` removes those that are gone for good"
+            "{offline} offline and {rejected} rejected; list them with `tiercelctl agents list`, \
+             and remove decommissioned agents with `tiercelctl agents remove`"
         );
         components.set(AGENTS, State::Degraded, &reason);
     }
@@ -174,8 +174,8 @@ impl Monitor {
         let components = self.cluster.components();
         let receivers = &self.parser.config().get().receivers;
 
-        // Only the leader sends notifications, so only it knows which receivers work. The other
-        // members copy these states, to show them and to have them after a failover.
+        // Only the leader sends notifications, so only it knows which receivers work. Followers
+        // copy its receiver states to display them and preserve them across a failover.
         let leader = self.cluster.status().leader;
         let leader_info =
             leader.and_then(|leader| health.peers.get(&leader)?.response.as_ref().ok());
@@ -193,18 +193,18 @@ impl Monitor {
             .collect();
         components.retain(|component| component.receiver().is_none_or(|name| names.contains(name)));
 
-        // Add missing components. The leader also marks the receivers that it cannot use as
-        // failed, and clears that mark when they become usable.
-        let leads = self.cluster.leads().is_ok();
+        // Add missing components. The leader also marks receivers that it can't use as failed,
+        // until they become usable.
+        let is_leader = self.cluster.ensure_leader().is_ok();
         for receiver in names {
-            let name = Component::name_of_receiver(receiver);
+            let name = Component::name_for_receiver(receiver);
             let was_unavailable = health
                 .components
                 .iter()
                 .any(|component| component.name == name && component.reason == UNAVAILABLE);
-            if leads && receivers.is_unavailable(receiver) {
+            if is_leader && receivers.is_unavailable(receiver) {
                 components.set(&name, State::Failed, UNAVAILABLE);
-            } else if leads && was_unavailable {
+            } else if is_leader && was_unavailable {
                 components.set(&name, State::Ok, "");
             } else {
                 components.add(&name);
@@ -212,51 +212,51 @@ impl Monitor {
         }
     }
 
-    /// Warns about receivers with recent dead letters, so that a later success does not hide the
-    /// lost notifications. The warning ends when the dead letters are resent or discarded.
-    fn warn_of_dead_letters(&self) {
-        if self.cluster.leads().is_err() {
+    /// Warns about receivers with recent dead letters, so that a later success doesn't hide the
+    /// lost notifications. The warning clears when the dead letters are resent or discarded.
+    fn warn_about_dead_letters(&self) {
+        if self.cluster.ensure_leader().is_err() {
             return;
         }
 
-        let since = (SystemTime::from(self.cluster.now()) - LOSS_SHOWN).into();
+        let since = (SystemTime::from(self.cluster.now()) - LOSS_WARNING_DURATION).into();
         let receivers = &self.parser.config().get().receivers;
         let recent: BTreeSet<_> = self
             .cluster
             .read(|state| state.receivers_with_dead_letters(since).cloned().collect());
 
-        // Each round renews the warning, so it ends five rounds after the dead letters are gone.
+        // Each round renews the warning, so it expires five rounds after the dead letters are gone.
         for receiver in recent
             .iter()
             .filter(|receiver| receivers.get(receiver).is_some())
         {
             let command = format!("tiercelctl dead-letters resend --receiver {receiver}");
-            let reason = format!("has dead letters, which `{command}` sends again");
+            let reason = format!("has dead letters; resend them with `{command}`");
             self.cluster.components().warn(
-                &Component::name_of_receiver(receiver),
+                &Component::name_for_receiver(receiver),
                 &reason,
                 ROUND_INTERVAL * 5,
             );
         }
     }
 
-    /// Warns of senders that have used up their share of the incidents. Only the leader does, so
-    /// that the cluster raises one alert about it.
-    fn warn_of_exhausted_shares(&self) {
-        if self.cluster.leads().is_err() {
+    /// Warns about senders that have exhausted their incident quota. Runs only on the leader, so
+    /// that the cluster raises a single alert.
+    fn warn_about_exhausted_quotas(&self) {
+        if self.cluster.ensure_leader().is_err() {
             return;
         }
 
         let now = self.cluster.now();
-        if let Some(reason) = self.cluster.read(|state| describe_shares(state, now)) {
+        if let Some(reason) = self.cluster.read(|state| quota_warning(state, now)) {
             self.cluster
                 .components()
                 .warn(INCIDENTS, &reason, ROUND_INTERVAL * 5);
         }
     }
 
-    /// Proposes the alerts about outages that are due. They bypass the batcher, which may be the
-    /// component that has failed. Returns false if they were not committed and must be retried.
+    /// Proposes any outage alerts that are due. They bypass the batcher, which may itself be the
+    /// failed component. Returns false if they weren't committed and must be retried.
     async fn raise_alerts(&self) -> bool {
         let config = self.parser.config().get();
         let now = self.cluster.now();
@@ -280,16 +280,16 @@ impl Monitor {
             policy: config.policy,
             batches,
         };
-        let proposed = self.cluster.propose(Command::Admit(admission)).await;
-        if let Err(error) = &proposed {
-            debug!(%error, "failed to raise alerts about components, retrying");
+        let result = self.cluster.propose(Command::Admit(admission)).await;
+        if let Err(error) = &result {
+            debug!(%error, "failed to raise component alerts, retrying");
         }
-        proposed.is_ok()
+        result.is_ok()
     }
 }
 
-/// Returns whether a rejected agent was rejected because of a revocation, or was revoked afterwards. An
-/// older revocation says nothing, because it stays in the state when the agent joins again.
+/// Returns whether the agent was rejected because of a revocation, or was revoked afterward. Older
+/// revocations are ignored, because they remain in the state after the agent re-enrolls.
 fn is_revoked(state: &tiercel_state::State, name: &str, agent: &Agent) -> bool {
     let mut components = agent.report.components.iter();
     let revocation = state.revocations().get(Role::Agent, name);
@@ -298,12 +298,13 @@ fn is_revoked(state: &tiercel_state::State, name: &str, agent: &Agent) -> bool {
         || revocation.is_some_and(|revocation| revocation.at >= agent.last_heartbeat_at)
 }
 
-/// Says which senders have no room for further findings, or that incidents have expired for room.
-fn describe_shares(state: &tiercel_state::State, now: UnixMillis) -> Option<String> {
+/// Returns a warning if any senders are over their finding quota, or if incidents were expired to
+/// make room.
+fn quota_warning(state: &tiercel_state::State, now: UnixMillis) -> Option<String> {
     let mut senders = state.overflowing_senders(now);
     let mut names: Vec<String> = senders
         .by_ref()
-        .take(SENDERS_NAMED_MAX)
+        .take(SENDERS_LISTED_MAX)
         .map(|sender| format!("{} {}", sender.kind.name(), sender.name))
         .collect();
     if senders.next().is_some() {
@@ -312,16 +313,16 @@ fn describe_shares(state: &tiercel_state::State, now: UnixMillis) -> Option<Stri
 
     if !names.is_empty() {
         return Some(format!(
-            "too many findings from {}: further ones are only counted, in an incident named \
-             \"too many findings\"; look at it, and silence or tune the noisy rule",
+            "too many findings from {}: additional findings are only counted, in an incident \
+             named \"too many findings\"; review it, then silence or tune the noisy rule",
             names.join(", ")
         ));
     }
 
-    let has_expired = now < state.last_expiry_at()?.plus(EXPIRY_SHOWN);
+    let has_expired = now < state.last_expiry_at()?.plus(EXPIRY_WARNING_DURATION);
     has_expired.then(|| {
-        "incidents have expired without a decision, because their sender had too many open ones; \
-         `tiercelctl incidents list --status expired` shows them"
+        "incidents expired before they were triaged, because their sender had too many open \
+         incidents; list them with `tiercelctl incidents list --status expired`"
             .to_owned()
     })
 }

@@ -1,5 +1,5 @@
-//! Reads the JSON documents in the body of a request: one alert as sent by Falco, or several as
-//! sent by log shippers, on lines or in an array.
+//! Parses the JSON documents in a request body. Falco sends one alert per request; log shippers
+//! send several, either newline-delimited or as an array.
 
 use std::io::Read as _;
 
@@ -9,37 +9,37 @@ use axum::http::header::CONTENT_ENCODING;
 use flate2::read::MultiGzDecoder;
 use serde::de::IgnoredAny;
 use serde_json::{Deserializer, Value, json};
-use tiercel_alert::lenient_json::{self, CorrectedJson, Uncorrectable};
+use tiercel_alert::lenient_json::{self, RepairError, RepairedJson};
 use tiercel_http_server::{BodyError, read_body};
 
-/// Limit for bodies. The API server of Kubernetes accepts objects of 3 MiB, and Falco writes them
-/// as an escaped text.
+/// The Kubernetes API server accepts objects of up to 3 MiB, which Falco embeds in alerts as
+/// escaped strings.
 pub(super) const BODY_BYTES_MAX: usize = 8 << 20;
 
 /// The highest compression ratio that gzip can reach.
 const GZIP_RATIO_MAX: usize = 1032;
 
-/// An object or array within a document becomes a text if it has more values than this. A parsed
-/// value takes up to 500 bytes, and a body can contain millions.
+/// A nested object or array with more values than this is stored as a string. Each parsed value
+/// uses up to 500 bytes, and a body can contain millions of them.
 const VALUES_MAX: usize = 10_000;
 
-/// Limit for the documents of a request. Log shippers send some thousands at most, and 8 MiB can
-/// contain millions of empty ones.
+/// The maximum number of documents per request. Log shippers send a few thousand at most, but
+/// millions of empty documents would fit in 8 MiB.
 const DOCUMENTS_MAX: usize = 10_000;
 
-/// Part of an invalid document that the error quotes, so that an operator finds its sender.
+/// How much of an invalid document to quote in the error, to help operators identify the sender.
 const QUOTED_BYTES_MAX: usize = 128;
 
-/// Field that lists the members that were not valid JSON. They are stored as text.
+/// The field that lists the keys whose values weren't valid JSON and were stored as strings.
 pub(super) const INVALID_JSON_FIELD: &str = "tiercel.invalid_json";
 
-/// A JSON document, or why it is invalid.
+/// The result of parsing one JSON document.
 pub(super) type Document = Result<Value, DocumentError>;
 
-/// Why a request body cannot be read.
+/// An error reading a request body.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum ReadError {
-    #[error("the body is compressed with {0}, expected gzip or no compression")]
+    #[error("unsupported content encoding {0}, expected gzip or no compression")]
     UnsupportedEncoding(String),
     #[error(transparent)]
     Body(#[from] BodyError),
@@ -47,12 +47,12 @@ pub(super) enum ReadError {
     Decompress(std::io::Error),
 }
 
-/// Why one document in a body is rejected.
+/// An error that affects only one document in a body.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum DocumentError {
-    #[error("the request has more than {DOCUMENTS_MAX} alerts; send the rest in further requests")]
+    #[error("the request has more than {DOCUMENTS_MAX} alerts; send the rest in separate requests")]
     TooMany,
-    #[error("{error} of: {start}")]
+    #[error("{error} in: {start}")]
     Invalid { error: JsonError, start: String },
 }
 
@@ -61,10 +61,10 @@ pub(super) enum JsonError {
     #[error(transparent)]
     Syntax(#[from] serde_json::Error),
     #[error(transparent)]
-    Uncorrectable(#[from] Uncorrectable),
+    Unrepairable(#[from] RepairError),
 }
 
-/// Reads the body of a request as a text, and decompresses it if necessary.
+/// Reads a request body into a string, decompressing it if necessary.
 pub(super) async fn read(headers: &HeaderMap, body: Body) -> Result<String, ReadError> {
     let encoding = headers.get(CONTENT_ENCODING);
     let is_gzip = match encoding.map(|value| value.to_str().unwrap_or("unknown")) {
@@ -85,11 +85,11 @@ pub(super) async fn read(headers: &HeaderMap, body: Body) -> Result<String, Read
 }
 
 fn decompress(compressed: &[u8]) -> Result<Vec<u8>, ReadError> {
-    // One byte more than the limit is read, to notice a body that exceeds it.
+    // Read one byte past the limit to detect oversized bodies.
     let read_bytes_max = BODY_BYTES_MAX + 1;
 
-    // Reserved memory costs nothing until it is written. A growing vector would leave its outgrown
-    // buffers to the allocator, which keeps them for a while.
+    // Preallocate, since untouched pages are free. Growing the vector would leave old buffers
+    // behind, and the allocator is slow to release them.
     let mut bytes = Vec::with_capacity(read_bytes_max.min(compressed.len() * GZIP_RATIO_MAX));
     MultiGzDecoder::new(compressed)
         .take(read_bytes_max as u64)
@@ -103,22 +103,22 @@ fn decompress(compressed: &[u8]) -> Result<Vec<u8>, ReadError> {
     Ok(bytes)
 }
 
-/// Returns the documents of a text, which are on lines or in an array. They are parsed one at a
-/// time, because a parsed document is many times as large as its text.
+/// Iterates over newline-delimited documents or an array of documents. Parsing is lazy because a
+/// parsed document is many times larger than its source.
 pub(super) fn documents(text: &str) -> impl Iterator<Item = Document> {
     Documents {
         rest: text,
-        next_line_rest: usize::MAX,
+        boundary_from_end: usize::MAX,
         count: 0,
     }
 }
 
 struct Documents<'a> {
-    /// The text after the documents that were returned.
+    /// The unparsed input.
     rest: &'a str,
-    /// Cache for `end_of_invalid`: the distance from its last result to the end of the body.
-    /// Without it, each of many invalid documents would search the whole body.
-    next_line_rest: usize,
+    /// The last result of `invalid_document_end`, as an offset from the end of the body. Caching it
+    /// avoids rescanning the whole body for every invalid document.
+    boundary_from_end: usize,
     count: usize,
 }
 
@@ -126,7 +126,7 @@ impl Iterator for Documents<'_> {
     type Item = Document;
 
     fn next(&mut self) -> Option<Document> {
-        let is_separator = |letter: char| letter.is_whitespace() || "[],\u{feff}".contains(letter);
+        let is_separator = |c: char| c.is_whitespace() || "[],\u{feff}".contains(c);
         self.rest = self.rest.trim_start_matches(is_separator);
         if self.rest.is_empty() {
             return None;
@@ -139,7 +139,7 @@ impl Iterator for Documents<'_> {
         self.count += 1;
 
         let start = &self.rest[..self.rest.floor_char_boundary(QUOTED_BYTES_MAX)];
-        let (document, length) = self.parse_first();
+        let (document, length) = self.parse_next();
         self.rest = &self.rest[length..];
         Some(document.map_err(|error| DocumentError::Invalid {
             error,
@@ -149,52 +149,54 @@ impl Iterator for Documents<'_> {
 }
 
 impl Documents<'_> {
-    /// Parses the first document of the rest, corrected if necessary. Also returns its length.
-    fn parse_first(&mut self) -> (Result<Value, JsonError>, usize) {
-        // This finds the end of the document without building its values.
+    /// Parses the next document, repairing it if necessary. Also returns its length.
+    fn parse_next(&mut self) -> (Result<Value, JsonError>, usize) {
+        // Find the end of the document without building its values.
         let mut values = Deserializer::from_str(self.rest).into_iter::<IgnoredAny>();
         let syntax_error = values.next().and_then(Result::err);
         let end = match syntax_error {
             None => values.byte_offset(),
-            Some(_) => self.end_of_invalid(),
+            Some(_) => self.invalid_document_end(),
         };
         let text = &self.rest[..end];
 
-        match (lenient_json::correct_within(text, VALUES_MAX), syntax_error) {
-            (Err(error @ Uncorrectable::TooManyValues), _) => (Err(error.into()), end),
-            (Err(Uncorrectable::Incomplete), Some(error)) => (Err(error.into()), end),
-            (Ok(corrected), error) if error.is_some() || !corrected.members.is_empty() => {
-                let document = valid(&corrected).map_err(JsonError::Syntax);
-                (document, corrected.original_len)
+        match (
+            lenient_json::repair_with_limit(text, VALUES_MAX),
+            syntax_error,
+        ) {
+            (Err(error @ RepairError::TooManyValues), _) => (Err(error.into()), end),
+            (Err(RepairError::Incomplete), Some(error)) => (Err(error.into()), end),
+            (Ok(repaired), error) if error.is_some() || !repaired.keys.is_empty() => {
+                let document = parse_repaired(&repaired).map_err(JsonError::Syntax);
+                (document, repaired.original_len)
             }
-            (Ok(_), _) | (Err(Uncorrectable::Incomplete), None) => {
+            (Ok(_), _) | (Err(RepairError::Incomplete), None) => {
                 let document = serde_json::from_str(text).map_err(JsonError::Syntax);
                 (document, end)
             }
         }
     }
 
-    /// Returns where an invalid document ends at the latest: at the next line that begins an
-    /// object.
-    fn end_of_invalid(&mut self) -> usize {
-        if self.next_line_rest >= self.rest.len() {
+    /// Returns an upper bound for the end of an invalid document: the next line that starts with
+    /// `{`.
+    fn invalid_document_end(&mut self) -> usize {
+        if self.boundary_from_end >= self.rest.len() {
             let line = self.rest.find("\n{").unwrap_or(self.rest.len());
-            self.next_line_rest = self.rest.len() - line;
+            self.boundary_from_end = self.rest.len() - line;
         }
-        self.rest.len() - self.next_line_rest
+        self.rest.len() - self.boundary_from_end
     }
 }
 
-/// Parses a document whose invalid JSON was corrected, and lists the corrected members in its
-/// output fields.
-fn valid(corrected: &CorrectedJson) -> serde_json::Result<Value> {
-    let mut document: Value = serde_json::from_str(&corrected.text)?;
-    if let Some(members) = document.as_object_mut() {
-        let fields = members.entry("output_fields").or_insert_with(|| json!({}));
+/// Parses a repaired document and lists the repaired keys in its output fields.
+fn parse_repaired(repaired: &RepairedJson) -> serde_json::Result<Value> {
+    let mut document: Value = serde_json::from_str(&repaired.text)?;
+    if let Some(object) = document.as_object_mut() {
+        let fields = object.entry("output_fields").or_insert_with(|| json!({}));
         if !fields.is_object() {
             *fields = json!({});
         }
-        fields[INVALID_JSON_FIELD] = json!(corrected.members);
+        fields[INVALID_JSON_FIELD] = json!(repaired.keys);
     }
     Ok(document)
 }
@@ -205,20 +207,19 @@ mod tests {
 
     #[track_caller]
     fn check(text: &str, expected: &[&str]) {
-        let shown: Vec<String> = documents(text)
+        let actual: Vec<String> = documents(text)
             .map(|document| document.as_ref().map_or("invalid".into(), Value::to_string))
             .collect();
-        assert_eq!(shown, expected, "{text}");
+        assert_eq!(actual, expected, "{text}");
     }
 
     #[test]
-    fn valid_documents_are_found_beside_invalid_ones() {
-        // Each check has a body and the documents that are found in it, where "invalid" stands for
-        // a part that cannot be parsed. A blank body has no documents.
+    fn finds_valid_documents_among_invalid_ones() {
+        // A blank body has no documents.
         check("", &[]);
         check(" \n", &[]);
 
-        // Objects can follow each other and span lines. An invalid part does not hide the others.
+        // Objects can be concatenated or span lines. An invalid one doesn't affect the others.
         check("{\"a\":1}\n", &["{\"a\":1}"]);
         check(
             "{\"a\":1}{\"a\":2} {\"a\":3}\r\n\r\n{\"a\":4}",
@@ -235,7 +236,7 @@ mod tests {
         check("{\"a\":1} trailing text", &["{\"a\":1}", "invalid"]);
         check("text", &["invalid"]);
 
-        // The items of an array are documents, even if the array is cut off.
+        // Each array element is a document, even if the array is truncated.
         check("[]", &[]);
         check(
             " [{\"a\":1}, 2,\n{\"a\":3}]",
@@ -251,7 +252,7 @@ mod tests {
     }
 
     #[test]
-    fn corrected_documents_list_their_invalid_members() {
+    fn repaired_documents_list_invalid_keys() {
         check(
             r#"[{"a":NaN},{"a":1,"output_fields":{"b":[1,]}}]"#,
             &[
@@ -263,7 +264,7 @@ mod tests {
     }
 
     #[test]
-    fn number_of_documents_is_limited() {
+    fn document_count_is_limited() {
         for (text, separator) in [("{}", ""), ("{}", "\n"), ("{", "\n"), ("1", "\n")] {
             let documents: Vec<_> = documents(&[text; DOCUMENTS_MAX + 5].join(separator)).collect();
             assert_eq!(documents.len(), DOCUMENTS_MAX + 1);

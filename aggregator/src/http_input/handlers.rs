@@ -1,4 +1,4 @@
-//! `POST` on any path, and `/test`.
+//! Handlers for posted alerts and for `/test`.
 
 use std::fmt::Write as _;
 use std::sync::Arc;
@@ -20,22 +20,22 @@ use tiercel_state::{Sender, SenderKind, StoredAlert};
 use super::HttpInput;
 use super::body::{self, Document, INVALID_JSON_FIELD};
 
-/// Rule name of test alerts, as in falcosidekick.
+/// The rule name for test alerts. Matches falcosidekick.
 const TEST_RULE: &str = "Test rule";
 
-/// Default source of alerts, as in falcosidekick.
+/// The default alert source. Matches falcosidekick.
 const SOURCE_DEFAULT: &str = "syscalls";
 
-/// Source of test alerts.
+/// The source for test alerts.
 const SOURCE_INTERNAL: &str = "internal";
 
-/// Limit for each text of a rejected alert in logs and responses.
+/// The maximum length of each string quoted from a rejected alert in logs and responses.
 const EXCERPT_BYTES_MAX: usize = 256;
 
-/// Limit for rejected alerts of one request in logs and in the response. All are counted.
+/// The maximum number of rejections to log and return per request. The rest are only counted.
 const REPORTED_MAX: usize = 20;
 
-/// Stores the valid alerts of a request.
+/// Stores the valid alerts in a request.
 pub(super) async fn alerts(
     State(input): State<Arc<HttpInput>>,
     request: Parts,
@@ -45,7 +45,7 @@ pub(super) async fn alerts(
         return unauthorized(&request, &input);
     }
 
-    // The text is freed before the request waits for the cluster.
+    // Free the body before waiting on the cluster.
     let mut alerts = Vec::new();
     let mut rejected = Vec::new();
     match body::read(&request.headers, body).await {
@@ -57,7 +57,7 @@ pub(super) async fn alerts(
                 }
             }
         }
-        // There is no document (`Null`) from which the rejection could name a rule and a host.
+        // There's no document to take the rule and hostname from.
         Err(error) => rejected.push(rejection(
             RejectionReason::Body,
             &error.to_string(),
@@ -87,13 +87,13 @@ pub(super) async fn wrong_method(request: Parts, State(input): State<Arc<HttpInp
         );
     }
     input.metrics.inputs.count_request(false);
-    text(
+    text_response(
         StatusCode::BAD_REQUEST,
         "Please send with post http method\n",
     )
 }
 
-/// Accepts a test alert like any other alert.
+/// Generates a test alert and handles it like a real one.
 pub(super) async fn test(request: Parts, State(input): State<Arc<HttpInput>>) -> Response {
     if !is_authorized(&request, &input) {
         return unauthorized(&request, &input);
@@ -104,8 +104,8 @@ pub(super) async fn test(request: Parts, State(input): State<Arc<HttpInput>>) ->
     respond(&request, &input, alert.into_iter().collect(), Vec::new()).await
 }
 
-/// Whether the request has the configured token, as a bearer token or as the password of basic
-/// authentication. Falco needs the latter, because it can send credentials only in its URL.
+/// Returns whether the request carries the configured token, either as a bearer token or as a basic
+/// auth password. Falco needs the latter because it only supports credentials in the URL.
 fn is_authorized(request: &Parts, input: &HttpInput) -> bool {
     let Some(token) = &input.token else {
         return true;
@@ -134,17 +134,17 @@ fn is_authorized(request: &Parts, input: &HttpInput) -> bool {
 }
 
 fn unauthorized(request: &Parts, input: &HttpInput) -> Response {
-    let message = "missing or wrong token: send that of `http_input.token_file`";
+    let message = "missing or invalid token; use the token in `http_input.token_file`";
     report(
         request,
         input,
         vec![rejection(RejectionReason::Token, message, &Value::Null)],
     );
     input.metrics.inputs.count_request(false);
-    text(StatusCode::UNAUTHORIZED, format!("{message}\n"))
+    text_response(StatusCode::UNAUTHORIZED, format!("{message}\n"))
 }
 
-/// Stores the alerts of a request, reports the rejected ones, and tells the sender about both.
+/// Stores the valid alerts, reports the rejected ones, and builds the response.
 async fn respond(
     request: &Parts,
     input: &HttpInput,
@@ -157,19 +157,19 @@ async fn respond(
         .map(|alert| (alert.rule.clone(), alert.hostname.clone()))
         .unwrap_or_default();
 
-    // Build the response now, so that `report` can free the rejections before the request waits for
-    // the cluster. They can take megabytes.
+    // Rejections can use megabytes, so build the response now and let `report` free them before
+    // waiting on the cluster.
     let response_if_stored = if rejected.is_empty() {
         StatusCode::OK.into_response()
     } else {
-        invalid(stored, &rejected)
+        bad_request(stored, &rejected)
     };
     report(request, input, rejected);
 
     let response = match input.spool.store(alerts).await {
         Ok(()) => response_if_stored,
         Err(error) => {
-            // One rejection stands for all alerts of the request, and names the first.
+            // Report the whole request as one rejection, identified by its first alert.
             let rejection = Rejection {
                 reason: RejectionReason::NotStored,
                 message: error.to_string(),
@@ -207,7 +207,7 @@ fn report(request: &Parts, input: &HttpInput, rejected: Vec<Rejection>) {
     }
 }
 
-/// The client, by its address without the port.
+/// Identifies the client by its IP address.
 fn sender(request: &Parts) -> Sender {
     let address = remote_address(request).ip().to_canonical().to_string();
     Sender {
@@ -216,7 +216,7 @@ fn sender(request: &Parts) -> Sender {
     }
 }
 
-/// Converts a document to an alert, with the defaults of falcosidekick, and routes it.
+/// Converts a document to an alert, applies falcosidekick's defaults, and routes the alert.
 fn convert(
     input: &HttpInput,
     sender: Sender,
@@ -236,7 +236,7 @@ fn convert(
         redactor.redact(&mut alert);
     }
 
-    // The parser adds this field if it had to store values that were not valid JSON as text.
+    // The parser adds this field when it stores invalid JSON values as strings.
     if alert.field(INVALID_JSON_FIELD).is_some() {
         input.metrics.inputs.count_corrected();
     }
@@ -247,7 +247,7 @@ fn convert(
         alert.source = SOURCE_DEFAULT.into();
     }
 
-    // A missing or invalid time has been parsed as 0.
+    // A missing or invalid timestamp parses as 0.
     if alert.time == Timestamp(0) {
         alert.time = now(input);
     }
@@ -276,7 +276,7 @@ fn rejection(reason: RejectionReason, message: &str, document: &Value) -> Reject
     }
 }
 
-/// Truncates a text and removes control characters, which could forge lines in a log.
+/// Truncates `text` and strips control characters to prevent log injection.
 fn excerpt(text: &str) -> String {
     let text = &text[..text.floor_char_boundary(EXCERPT_BYTES_MAX)];
     text.chars()
@@ -284,7 +284,7 @@ fn excerpt(text: &str) -> String {
         .collect()
 }
 
-fn invalid(stored: usize, rejected: &[Rejection]) -> Response {
+fn bad_request(stored: usize, rejected: &[Rejection]) -> Response {
     let mut body = "Please send a valid request body\n".to_owned();
     for Rejection { message, rule, .. } in rejected.iter().take(REPORTED_MAX) {
         let rule = if rule.is_empty() {
@@ -296,25 +296,25 @@ fn invalid(stored: usize, rejected: &[Rejection]) -> Response {
     }
     writeln!(body, "stored {stored} alerts, rejected {}", rejected.len())
         .expect("writing to a string");
-    text(StatusCode::BAD_REQUEST, body)
+    text_response(StatusCode::BAD_REQUEST, body)
 }
 
-/// Value of `Retry-After`: a new leader is usually elected by then.
+/// Usually long enough to elect a new leader.
 const RETRY_AFTER_SECONDS: u64 = 3;
 
 fn unavailable(error: &ProposeError) -> Response {
-    let meaning = match error {
-        ProposeError::Busy => "the alert was not stored; send it again at a lower rate",
+    let hint = match error {
+        ProposeError::Busy => "the alert was not stored; retry at a lower rate",
         ProposeError::NotLeader { .. }
         | ProposeError::NoQuorum { .. }
         | ProposeError::Stopping
         | ProposeError::Unknown => {
-            "the alert may have been stored; sending it again may create a duplicate"
+            "the alert may have been stored; retrying may create a duplicate"
         }
     };
 
     let headers = [(RETRY_AFTER, RETRY_AFTER_SECONDS)];
-    let body = format!("{error}\n{meaning}\n");
+    let body = format!("{error}\n{hint}\n");
     (StatusCode::SERVICE_UNAVAILABLE, headers, body).into_response()
 }
 
@@ -337,6 +337,6 @@ fn now(input: &HttpInput) -> Timestamp {
     Timestamp(input.metrics.view.now().0.saturating_mul(1_000_000))
 }
 
-fn text(status: StatusCode, body: impl Into<String>) -> Response {
+fn text_response(status: StatusCode, body: impl Into<String>) -> Response {
     (status, body.into()).into_response()
 }

@@ -1,9 +1,10 @@
-//! HTTP input for Falco's `http_output`, other senders for falcosidekick, and log shippers.
+//! The HTTP input, which accepts alerts from Falco's `http_output`, other falcosidekick clients and
+//! log shippers.
 //!
-//! Falco does not read the response and never repeats an alert. So every alert that can be read is
-//! stored, a request waits during an election, and rejected alerts are reported to the operator.
-//! 200 means that a quorum has stored all alerts of the request. Without a token or client
-//! certificates anybody can send alerts, so the default is to listen on loopback.
+//! Falco ignores the response and never retries, so we store every alert that we can parse, hold
+//! requests during elections, and report rejected alerts to the operator. A 200 response means that
+//! a quorum has stored every alert in the request. Without a token or client certificates, anyone
+//! can send alerts, so the listener binds to loopback by default.
 
 mod body;
 mod handlers;
@@ -32,38 +33,38 @@ use crate::metrics::{self, Metrics};
 
 const THREADS: usize = 2;
 
-/// Limit for connections, also per certificate, because all senders may share one. It exceeds the
-/// number of requests that can wait for the cluster, so that `/healthz` and `/metrics` still
-/// respond.
+/// The connection limit. It's also the per-certificate limit, because all senders may share one
+/// certificate. It's higher than the number of requests that can be waiting on the cluster, so that
+/// `/healthz` and `/metrics` stay responsive.
 const CONNECTIONS_MAX: usize = 1536;
 
 const LIMITS: Limits = Limits {
     protocol: Protocol::Http {
-        cancels_requests: false,
+        cancel_on_disconnect: false,
     },
     anonymous_connections_max: CONNECTIONS_MAX,
     connections_per_certificate_max: CONNECTIONS_MAX,
     streams_max: 1,
-    // This limit is small because the listener has many connections.
+    // Keep this small, because the listener allows many connections.
     headers_bytes_max: 8 << 10,
     body_timeout: Duration::from_secs(60),
     buffered_bytes_max: 5 * body::BODY_BYTES_MAX,
 };
 
-/// Other members get the value of the header `Host` with each probe, so it must be short.
+/// Maximum length of a scrape's `Host` header, which is sent to other members with every probe.
 const HOST_BYTES_MAX: usize = 300;
 
-/// Shared data of the request handlers.
+/// State shared by the request handlers.
 #[derive(Clone)]
 pub struct HttpInput {
     pub spool: Arc<dyn StoreAlerts>,
-    /// Applies the routes of this node to alerts.
+    /// Applies this member's routes to alerts.
     pub parser: Parser,
     /// Masks the secrets in alerts, unless redaction is disabled.
     pub redactor: Option<tiercel_alert::Redactor>,
     /// The token that senders must present, if one is configured.
     pub token: Option<Token>,
-    /// Source of `/metrics`. Requests are counted in its `inputs`.
+    /// Serves `/metrics` and counts requests.
     pub metrics: Metrics,
 }
 
@@ -73,16 +74,16 @@ impl std::fmt::Debug for HttpInput {
     }
 }
 
-/// Serves the HTTP input on a bound socket until the returned server is stopped, with TLS if `tls`
-/// is set.
+/// Serves the HTTP input on `listener` until the returned server is stopped. Uses TLS if `tls` is
+/// set.
 pub fn serve(
     listener: TcpListener,
     tls: Option<ServerConfig>,
     rejections: Rejections,
     input: HttpInput,
 ) -> io::Result<RunningServer> {
-    // A sender may post alerts to any path except `/test`, as with falcosidekick. The usual path,
-    // `/`, has a route of its own only because the router finds that faster than the fallback.
+    // Like falcosidekick, accept alerts on any path except `/test`. The usual path, `/`, has its
+    // own route only because that's faster than the fallback.
     let alerts = || post(handlers::alerts);
     let router = Router::new()
         .route("/", alerts().fallback(handlers::wrong_method))
@@ -92,7 +93,7 @@ pub fn serve(
         .route("/readyz", alerts().fallback(readyz))
         .route("/metrics", alerts().fallback(scrape))
         .fallback(alerts().fallback(handlers::wrong_method))
-        .layer(from_fn(guard_browsers))
+        .layer(from_fn(reject_web_pages))
         .with_state(Arc::new(input));
 
     Server::new("listen.http_input", LIMITS, router, rejections)
@@ -101,16 +102,16 @@ pub fn serve(
 }
 
 /// Rejects requests that a browser sends on behalf of a web page. Without this check, any site
-/// could forge alerts through the browser of an operator.
-async fn guard_browsers(request: Request, next: Next) -> Response {
+/// could forge alerts through an operator's browser.
+async fn reject_web_pages(request: Request, next: Next) -> Response {
     let mut response = if is_from_web_page(request.headers()) {
-        let message = "requests of web pages are not accepted\n";
+        let message = "requests from web pages are not allowed\n";
         (StatusCode::FORBIDDEN, message).into_response()
     } else {
         next.run(request).await
     };
 
-    // Errors quote what a sender has sent, which a browser must not take for HTML.
+    // Error responses echo the sender's input, so browsers must not interpret them as HTML.
     let nosniff = HeaderValue::from_static("nosniff");
     response
         .headers_mut()
@@ -118,21 +119,21 @@ async fn guard_browsers(request: Request, next: Next) -> Response {
     response
 }
 
-/// Returns whether a web page has made a browser send this request. Falco and log shippers send
-/// neither `Origin` nor `Sec-Fetch-Site`. A browser sends `Sec-Fetch-Site: none` when a person
-/// opens `/metrics` directly.
+/// Returns whether a web page initiated this request. Falco and log shippers send neither `Origin`
+/// nor `Sec-Fetch-Site`. Browsers send `Sec-Fetch-Site: none` when a user opens `/metrics`
+/// directly.
 fn is_from_web_page(headers: &HeaderMap) -> bool {
     let site = headers.get("sec-fetch-site");
     headers.contains_key(ORIGIN) || site.is_some_and(|site| site != "none")
 }
 
-/// The liveness probe. It reports only that the process responds.
+/// The liveness probe. Succeeds as long as the process is responsive.
 async fn healthz() -> impl IntoResponse {
     ([(CONTENT_TYPE, "application/json")], "{\"status\": \"ok\"}")
 }
 
 async fn readyz(State(input): State<Arc<HttpInput>>, url: Uri) -> Response {
-    readiness::answer(&*input.metrics.view, &url)
+    readiness::respond(&*input.metrics.view, &url)
 }
 
 async fn scrape(State(input): State<Arc<HttpInput>>, headers: HeaderMap) -> impl IntoResponse {

@@ -1,4 +1,4 @@
-//! Tests of the HTTP input over a real socket.
+//! HTTP input tests that use a real socket.
 
 use std::io::Write as _;
 use std::net::Ipv4Addr;
@@ -34,12 +34,12 @@ struct TestServer {
 }
 
 impl TestServer {
-    fn open() -> Self {
-        Self::open_with(None, CustomData::default(), None)
+    fn start() -> Self {
+        Self::start_with(None, CustomData::default(), None)
     }
 
-    /// Starts the HTTP input on a free port, in front of a fake cluster that keeps the alerts.
-    fn open_with(tls: Option<ServerConfig>, custom: CustomData, token: Option<Token>) -> Self {
+    /// Starts the HTTP input on a free port, backed by a fake cluster that records the alerts.
+    fn start_with(tls: Option<ServerConfig>, custom: CustomData, token: Option<Token>) -> Self {
         let cluster = FakeCluster::new();
         let (directory, history) = testing::history(0);
         let metrics = Metrics::fake(&cluster, history, Receivers::default());
@@ -58,7 +58,8 @@ impl TestServer {
         };
         serve(listener, tls, Rejections::default(), input).unwrap();
 
-        // The client needs a crypto provider. Installing it fails if another test already has.
+        // The client needs a crypto provider. Ignore the error if another test already installed
+        // one.
         drop(rustls::crypto::ring::default_provider().install_default());
         let client = Client::builder().tls_certs_only([]).build().unwrap();
         Self {
@@ -97,7 +98,7 @@ impl TestServer {
 
 #[tokio::test]
 async fn falco_alert_is_accepted_unchanged() {
-    let server = TestServer::open();
+    let server = TestServer::start();
     let body = testing::falco_json(1, "web-1");
     let response = server.post(body.clone()).await;
     assert_eq!(
@@ -105,25 +106,24 @@ async fn falco_alert_is_accepted_unchanged() {
         (StatusCode::OK, "")
     );
     assert_eq!(
-        server.cluster.taken.lock().unwrap()[0].to_falco_json(),
+        server.cluster.stored_alerts.lock().unwrap()[0].to_falco_json(),
         body
     );
 }
 
 #[tokio::test]
 async fn password_in_an_alert_is_not_stored() {
-    let server = TestServer::open();
+    let server = TestServer::start();
     let alert = r#"{"rule": "r", "priority": "Error", "time": "2026-01-02T03:04:05Z",
         "output": "command=curl -u ci:hunter2 x", "output_fields": {"proc.cmdline": "curl -u ci:hunter2 x"}}"#;
     assert_eq!(server.post(alert).await.status(), StatusCode::OK);
 
-    let stored = server.cluster.taken.lock().unwrap()[0].to_falco_json();
+    let stored = server.cluster.stored_alerts.lock().unwrap()[0].to_falco_json();
     assert_eq!(stored.matches("curl -u ci:*** x").count(), 2, "{stored}");
 }
 
-/// Configures fixed fields, fields from templates, and tags, and posts one alert. The alert has no
-/// team label, so the template of `team` falls back to "none". Tags are merged and sorted.
-/// `cluster.taken` has the alerts that the fake cluster behind the server has stored.
+/// The alert has no team label, so the `team` template falls back to "none". Tags are merged and
+/// sorted.
 #[tokio::test]
 async fn custom_fields_and_tags_are_added_to_each_alert() {
     let fields = [
@@ -151,15 +151,15 @@ async fn custom_fields_and_tags_are_added_to_each_alert() {
         tags: vec!["team-a".into(), "host".into()],
         bracket_replacer: Some("_".to_owned()),
     };
-    let server = TestServer::open_with(None, custom, None);
+    let server = TestServer::start_with(None, custom, None);
     let alert = r#"{"rule": "r", "priority": "Error", "time": "2026-01-02T03:04:05Z", "output_fields": {"proc.name": "sh", "proc.aname[2]": "init"}, "tags": ["z", "host"]}"#;
     assert_eq!(server.post(alert).await.status(), StatusCode::OK);
     assert_eq!(server.get("/test").await.0, StatusCode::OK);
 
-    // The custom field `proc.name` replaces that of the alert, and brackets in names are replaced.
-    // The test alert from `/test` gets the custom fields too.
-    let taken = server.cluster.taken.lock().unwrap();
-    let documents = taken
+    // The custom `proc.name` overrides the alert's value, and brackets in field names are replaced.
+    // Test alerts get the custom fields too.
+    let stored = server.cluster.stored_alerts.lock().unwrap();
+    let documents = stored
         .iter()
         .map(|alert| serde_json::from_str::<serde_json::Value>(&alert.to_falco_json()).unwrap());
     let [posted, test] = documents.collect::<Vec<_>>().try_into().unwrap();
@@ -169,13 +169,12 @@ async fn custom_fields_and_tags_are_added_to_each_alert() {
     assert_eq!(test["output_fields"]["cluster"], "production");
 }
 
-/// The server has a token, which it accepts as a bearer token or as a password, but not as a user
-/// name. Only the health check needs none. `cluster.taken` has the alerts that the fake cluster
-/// behind the server has stored.
+/// The token is accepted as a bearer token or a password, but not as a username. The health check
+/// doesn't require it.
 #[tokio::test]
-async fn senders_need_the_token() {
+async fn requires_token() {
     let secret = "0123456789abcdef";
-    let server = TestServer::open_with(None, CustomData::default(), Some(Token::for_test(secret)));
+    let server = TestServer::start_with(None, CustomData::default(), Some(Token::for_test(secret)));
     let post = |url: &str| {
         server
             .client
@@ -184,7 +183,7 @@ async fn senders_need_the_token() {
     };
 
     // Falco can send the token only as the password in its URL.
-    let falco = server
+    let falco_url = server
         .url
         .replace("http://", &format!("http://falco:{secret}@"));
     for (request, expected) in [
@@ -198,21 +197,21 @@ async fn senders_need_the_token() {
             StatusCode::UNAUTHORIZED,
         ),
         (post(&server.url).bearer_auth(secret), StatusCode::OK),
-        (post(&falco), StatusCode::OK),
+        (post(&falco_url), StatusCode::OK),
     ] {
         assert_eq!(request.send().await.unwrap().status(), expected);
     }
     assert_eq!(server.get("/test").await.0, StatusCode::UNAUTHORIZED);
     assert_eq!(server.get("/healthz").await.0, StatusCode::OK);
 
-    // Three posts and `/test` were rejected for their token, and two posts were stored.
+    // Three POSTs and the `/test` request failed authentication. The other two POSTs were stored.
     assert_eq!(server.rejected_alerts("token"), 4);
-    assert_eq!(server.cluster.taken.lock().unwrap().len(), 2);
+    assert_eq!(server.cluster.stored_alerts.lock().unwrap().len(), 2);
 }
 
 #[tokio::test]
 async fn web_pages_cannot_send_alerts() {
-    let server = TestServer::open();
+    let server = TestServer::start();
     for (name, value) in [
         ("origin", "https://evil.example"),
         ("origin", "null"),
@@ -231,15 +230,12 @@ async fn web_pages_cannot_send_alerts() {
             assert_eq!(response.status(), StatusCode::FORBIDDEN, "{name}: {value}");
         }
     }
-    assert!(server.cluster.taken.lock().unwrap().is_empty());
+    assert!(server.cluster.stored_alerts.lock().unwrap().is_empty());
 }
 
-/// One CA issues a certificate for the server and one for the client `falco`. The server runs once
-/// without and once with that CA for clients, and gets a post without and a post with the
-/// certificate of the client.
 #[tokio::test]
-async fn tls_is_used_with_a_certificate() {
-    let folder = tempfile::tempdir().unwrap();
+async fn serves_tls_with_optional_client_auth() {
+    let directory = tempfile::tempdir().unwrap();
     let validity = Validity::days(SystemTime::now(), 1);
     let authority = Ca::create(DEFAULT_TRUST_DOMAIN, validity).unwrap();
     let issue = |role, name: &str| {
@@ -254,12 +250,12 @@ async fn tls_is_used_with_a_certificate() {
         authority
             .issue(&request)
             .unwrap()
-            .save(folder.path(), role, name)
+            .save(directory.path(), role, name)
             .unwrap()
     };
     let server = issue(Role::Aggregator, "aggregator-1");
     let falco = issue(Role::Client, "falco");
-    let ca = folder.path().join("ca.pem");
+    let ca = directory.path().join("ca.pem");
     std::fs::write(&ca, authority.certificate_pem()).unwrap();
     let certificate = Certificate::from_pem(authority.certificate_pem().as_bytes()).unwrap();
     let client = || Client::builder().tls_certs_only([certificate.clone()]);
@@ -268,10 +264,10 @@ async fn tls_is_used_with_a_certificate() {
         .concat();
     let identity = Identity::from_pem(identity.as_bytes()).unwrap();
 
-    // A client without a certificate is accepted only if the server has no CA for clients.
+    // A client certificate is required only if the server has a client CA.
     for client_ca in [None, Some(&*ca)] {
         let tls = HttpsFiles::new(&server.certificate, &server.key, client_ca).into_config();
-        let server = TestServer::open_with(Some(tls), CustomData::default(), None);
+        let server = TestServer::start_with(Some(tls), CustomData::default(), None);
         let post = |client: Client| {
             client
                 .post(&server.url)
@@ -280,18 +276,17 @@ async fn tls_is_used_with_a_certificate() {
         };
         let anonymous = post(client().build().unwrap()).await;
         assert_eq!(anonymous.is_ok(), client_ca.is_none(), "{anonymous:?}");
-        let known = post(client().identity(identity.clone()).build().unwrap())
+        let authenticated = post(client().identity(identity.clone()).build().unwrap())
             .await
             .unwrap();
-        assert_eq!(known.status(), StatusCode::OK);
+        assert_eq!(authenticated.status(), StatusCode::OK);
     }
 }
 
-/// A POST stores its alert whatever its path is, even a path that has another meaning for GET.
-/// `cluster.taken` has the alerts that the fake cluster behind the server has stored.
+/// This includes paths that serve something else on GET.
 #[tokio::test]
 async fn any_path_accepts_an_alert() {
-    let server = TestServer::open();
+    let server = TestServer::start();
     let paths = [
         "/",
         "//",
@@ -314,9 +309,12 @@ async fn any_path_accepts_an_alert() {
             "{path}"
         );
     }
-    assert_eq!(server.cluster.taken.lock().unwrap().len(), paths.len());
+    assert_eq!(
+        server.cluster.stored_alerts.lock().unwrap().len(),
+        paths.len()
+    );
 
-    // Other methods than POST fail. Only PUT counts as a rejected alert.
+    // Methods other than POST fail, but only the PUT counts as a rejected alert.
     for path in ["/", "/falco/", "/api/v1/events"] {
         let expected = (
             StatusCode::BAD_REQUEST,
@@ -326,7 +324,7 @@ async fn any_path_accepts_an_alert() {
     }
     assert!(
         server.inputs.latest_rejections().is_empty(),
-        "GET contains no alert"
+        "a GET should not count as a rejected alert"
     );
     let put = server
         .client
@@ -342,27 +340,25 @@ async fn any_path_accepts_an_alert() {
 
 #[tokio::test]
 async fn defaults_match_falcosidekick() {
-    let server = TestServer::open();
+    let server = TestServer::start();
     for rule in ["r", "Test rule"] {
         let response = server
             .post(format!(r#"{{"priority":"info","rule":"{rule}"}}"#))
             .await;
         assert_eq!(response.status(), StatusCode::OK);
     }
-    let taken = server.cluster.taken.lock().unwrap();
-    let sources: Vec<&str> = taken.iter().map(|alert| alert.source.as_ref()).collect();
+    let stored = server.cluster.stored_alerts.lock().unwrap();
+    let sources: Vec<&str> = stored.iter().map(|alert| alert.source.as_ref()).collect();
     assert_eq!(sources, ["syscalls", "internal"]);
     assert_eq!(
-        taken[0].time.0,
+        stored[0].time.0,
         testing::NOW.0 * 1_000_000,
-        "without a time, that of the request is used"
+        "the timestamp should default to the request time"
     );
 }
 
-/// Posts the same three alerts as lines, as a JSON array, and as compressed lines. `cluster.taken`
-/// has the alerts that the fake cluster behind the server has stored.
 #[tokio::test]
-async fn all_alerts_of_a_request_are_stored() {
+async fn accepts_ndjson_array_and_gzip_batches() {
     let alert = |number| testing::falco_json(number, "web-1");
     let lines = format!("{}\n{}\n{}\n", alert(1), alert(2), alert(3));
     let array = format!("[{},\n{}, {}]", alert(1), alert(2), alert(3));
@@ -373,37 +369,36 @@ async fn all_alerts_of_a_request_are_stored() {
         ("identity", array.into_bytes()),
         ("gzip", gzip.finish().unwrap()),
     ] {
-        let server = TestServer::open();
+        let server = TestServer::start();
         let request = server
             .client
             .post(&server.url)
             .header("content-encoding", encoding)
             .body(body);
         assert_eq!(request.send().await.unwrap().status(), StatusCode::OK);
-        let taken: Vec<String> = server
+        let stored: Vec<String> = server
             .cluster
-            .taken
+            .stored_alerts
             .lock()
             .unwrap()
             .iter()
             .map(Alert::to_falco_json)
             .collect();
-        assert_eq!(taken, [alert(1), alert(2), alert(3)]);
+        assert_eq!(stored, [alert(1), alert(2), alert(3)]);
     }
 }
 
 #[tokio::test]
 async fn rejected_alerts_are_reported() {
-    let server = TestServer::open();
+    let server = TestServer::start();
 
-    // Each invalid body has the reason under which it is counted, and a part of the response.
     for (body, reason, error) in [
         ("", "body", "the body is empty"),
         ("[]", "body", "the body is empty"),
         (
             "text",
             "json",
-            "failed to parse alert: expected ident at line 1 column 2 of: text",
+            "failed to parse alert: expected ident at line 1 column 2 in: text",
         ),
         ("[1]", "alert", "expected a JSON object"),
         (
@@ -422,25 +417,25 @@ async fn rejected_alerts_are_reported() {
         let (_at, _sender, newest) = server.inputs.latest_rejections().remove(0);
         assert_eq!(newest.reason.name(), reason, "{body}");
     }
-    assert!(server.cluster.taken.lock().unwrap().is_empty());
+    assert!(server.cluster.stored_alerts.lock().unwrap().is_empty());
 
-    // The valid alerts before and after a broken line are stored.
-    let partly = format!(
+    // The valid alerts before and after a malformed line are stored.
+    let partly_valid = format!(
         "{}\n{{\"rule\":\n{}",
         testing::falco_json(1, "web-1"),
         testing::falco_json(2, "web-1")
     );
-    let text = server.post(partly).await.text().await.unwrap();
+    let text = server.post(partly_valid).await.text().await.unwrap();
     assert!(text.contains("stored 2 alerts, rejected 1"), "{text}");
-    assert_eq!(server.cluster.taken.lock().unwrap().len(), 2);
+    assert_eq!(server.cluster.stored_alerts.lock().unwrap().len(), 2);
 
-    // The counters by reason add up the table above and the broken line, which is a `json` error.
+    // The counts include the cases above plus a `json` error for the malformed line.
     assert_eq!(
         ["method", "body", "json", "alert"].map(|reason| server.rejected_alerts(reason)),
         [0, 2, 2, 2]
     );
 
-    // The metrics count the text that was no JSON, and the broken line.
+    // The two `json` errors are the plain text body and the malformed line.
     let metrics = server.get("/metrics").await.1;
     assert!(
         metrics.contains("tiercel_aggregator_http_input_alerts_rejected_total{reason=\"json\"} 2"),
@@ -450,7 +445,7 @@ async fn rejected_alerts_are_reported() {
 
 #[tokio::test]
 async fn alert_with_invalid_values_is_stored() {
-    let server = TestServer::open();
+    let server = TestServer::start();
     let deep = format!("{}1{}", "[".repeat(200), "]".repeat(200));
     for value in [
         "NaN",
@@ -464,7 +459,7 @@ async fn alert_with_invalid_values_is_stored() {
             r#"{{"output_fields":{{"a":{value},"b":1}},"priority":"Critical","rule":"r"}}"#
         );
         assert_eq!(server.post(alert).await.status(), StatusCode::OK, "{value}");
-        let stored = server.cluster.taken.lock().unwrap().pop().unwrap();
+        let stored = server.cluster.stored_alerts.lock().unwrap().pop().unwrap();
         assert_eq!(
             stored.field("tiercel.invalid_json").unwrap().to_string(),
             "(a)",
@@ -479,8 +474,8 @@ async fn alert_with_invalid_values_is_stored() {
 }
 
 #[tokio::test]
-async fn alert_of_any_size_is_stored() {
-    let server = TestServer::open();
+async fn large_alerts_are_truncated() {
+    let server = TestServer::start();
     let alert = |bytes: usize| {
         let value = "x".repeat(bytes);
         format!(
@@ -488,18 +483,17 @@ async fn alert_of_any_size_is_stored() {
         )
     };
 
-    // An alert of up to 6 MiB is stored with its large field truncated. The field
-    // `tiercel.truncated` lists the names of such fields.
+    // Large fields are truncated and listed in `tiercel.truncated`.
     for bytes in [300_000, 1_500_000, 6 << 20] {
         assert_eq!(server.post(alert(bytes)).await.status(), StatusCode::OK);
-        let stored = server.cluster.taken.lock().unwrap().pop().unwrap();
+        let stored = server.cluster.stored_alerts.lock().unwrap().pop().unwrap();
         assert_eq!(
             stored.field("tiercel.truncated").unwrap().to_string(),
             "(ka.req.configmap.obj)"
         );
     }
 
-    // A body above the limit is rejected. The server may close the connection before it responds.
+    // A body over the limit is rejected. The server may close the connection without responding.
     let response = server
         .client
         .post(&server.url)
@@ -511,12 +505,15 @@ async fn alert_of_any_size_is_stored() {
             || response.is_ok_and(|response| response.status() == StatusCode::BAD_REQUEST)
     );
     let (_at, _sender, rejection) = server.inputs.latest_rejections().remove(0);
-    assert_eq!(rejection.message, "the body is larger than 8388608 bytes");
+    assert_eq!(
+        rejection.message,
+        "request body is larger than 8388608 bytes"
+    );
 }
 
 #[tokio::test]
-async fn no_quorum_asks_the_sender_to_retry() {
-    let server = TestServer::open();
+async fn returns_retry_after_without_quorum() {
+    let server = TestServer::start();
     *server.cluster.error.lock().unwrap() = Some(ProposeError::NoQuorum {
         last_contact_ms: 9000,
     });
@@ -526,7 +523,7 @@ async fn no_quorum_asks_the_sender_to_retry() {
     let text = response.text().await.unwrap();
     assert_eq!(
         text,
-        "no quorum for 9000 ms\nthe alert may have been stored; sending it again may create a duplicate\n"
+        "no quorum for 9000ms\nthe alert may have been stored; retrying may create a duplicate\n"
     );
 
     let rejection = &server.inputs.latest_rejections()[0].2;
@@ -536,11 +533,9 @@ async fn no_quorum_asks_the_sender_to_retry() {
     );
 }
 
-/// The paths for health checks and test alerts respond as those of falcosidekick do. A GET of
-/// `/test` stores a test alert in the fake cluster.
 #[tokio::test]
-async fn other_paths_match_falcosidekick() {
-    let server = TestServer::open();
+async fn health_and_test_endpoints_match_falcosidekick() {
+    let server = TestServer::start();
     assert_eq!(
         server.get("/ping").await,
         (StatusCode::OK, "pong\n".to_owned())
@@ -552,11 +547,13 @@ async fn other_paths_match_falcosidekick() {
     assert_eq!(server.get("/readyz").await.0, StatusCode::OK);
     assert_eq!(server.get("/test").await, (StatusCode::OK, String::new()));
     assert_eq!(
-        server.cluster.taken.lock().unwrap()[0].rule.as_ref(),
+        server.cluster.stored_alerts.lock().unwrap()[0]
+            .rule
+            .as_ref(),
         "Test rule"
     );
 
-    // Without a leader, the node is not ready but still healthy.
+    // Without a leader, the member is healthy but not ready.
     server.cluster.fail("commits", "no leader");
     let (status, text) = server.get("/readyz").await;
     assert_eq!(status, StatusCode::SERVICE_UNAVAILABLE);
@@ -566,7 +563,7 @@ async fn other_paths_match_falcosidekick() {
 
 #[tokio::test]
 async fn request_metrics_match_falcosidekick() {
-    let server = TestServer::open();
+    let server = TestServer::start();
     server.post(testing::falco_json(1, "web-1")).await;
     server.post("no alert").await;
     let (_, text) = server.get("/metrics").await;
@@ -575,7 +572,7 @@ async fn request_metrics_match_falcosidekick() {
         "falcosecurity_falcosidekick_inputs_total{source=\"requests\",status=\"rejected\"} 1",
     ] {
         assert!(
-            text.lines().any(|found| found == line),
+            text.lines().any(|actual| actual == line),
             "{line} is not in\n{text}"
         );
     }

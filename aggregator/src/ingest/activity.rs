@@ -1,7 +1,7 @@
 //! Stores the activity that agents send for their incidents.
 //!
-//! Activity takes the way of alerts through Raft, but has the lowest priority: a member proposes only
-//! a few messages at a time, and agents keep their entries until it is their turn.
+//! Activity goes through Raft like alerts do, but at the lowest priority. A member proposes only a
+//! few messages at a time, and agents hold on to their entries until it's their turn.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -20,36 +20,37 @@ use tokio_util::sync::CancellationToken;
 
 use super::submit::AlertSubmitter;
 
-/// Limit for the messages that a member proposes at a time. An alert waits behind at most these.
+/// The maximum number of messages that a member proposes concurrently. This bounds how many can be
+/// queued ahead of an alert.
 pub(super) const IN_FLIGHT_MAX: usize = 8;
 
-/// A message that has not had its turn after this time is deferred.
+/// How long a message waits for its turn before it's deferred.
 const WAIT_MAX: Duration = Duration::from_secs(10);
 
-/// Limit for a whole message: its entries with their framing, and its origin.
+/// The maximum message size, including the entries, their framing and the origin.
 const MESSAGE_BYTES_MAX: usize = 2 * ACTIVITY_BYTES_MAX;
 
-/// Limits for the hashes and URLs of a message by which related incidents are found.
+/// Per-message limits on tags. Tags are the hashes and URLs used to find related incidents.
 const TAGS_MAX: usize = 64;
 const TAG_BYTES_MAX: usize = 512;
 
-/// Stores the activity of an agent with its incident, and returns the answer for the agent. If the
-/// stream of the agent ends before the message has its turn, the message is dropped.
+/// Stores an agent's activity with its incident and returns the outcome to send back. Drops the
+/// message if the agent's stream closes while the message is waiting.
 pub(super) async fn store(
     submitter: &AlertSubmitter,
     agent: &Text,
     activity: v1::Activity,
-    stream_end: CancellationToken,
+    stream_closed: CancellationToken,
 ) -> Outcome {
-    // However many streams an agent opens, only one of its messages competes with those of others.
-    let turns = async {
-        let own_turn = submitter.activity_turns.take(agent).await;
-        (own_turn, submitter.activity_permits.acquire().await)
+    // Each agent can have only one message competing for a permit, however many streams it opens.
+    let acquire_permits = async {
+        let agent_guard = submitter.activity_locks.acquire(agent).await;
+        (agent_guard, submitter.activity_permits.acquire().await)
     };
-    let _turns = tokio::select! {
+    let _permits = tokio::select! {
         biased;
-        turns = turns => turns,
-        () = stream_end.cancelled() => return Outcome::Deferred,
+        permits = acquire_permits => permits,
+        () = stream_closed.cancelled() => return Outcome::Deferred,
         () = sleep(WAIT_MAX) => return Outcome::Deferred,
     };
 
@@ -57,16 +58,16 @@ pub(super) async fn store(
         return Outcome::NoIncident;
     };
 
-    // A follower may not have applied the alert yet that has begun the incident.
+    // A follower may not have applied the alert that opened the incident yet.
     let cluster = &submitter.cluster;
-    let is_wanted = || {
+    let has_incident = || {
         let now = cluster.now();
-        cluster.read(|state| state.incident_of_activity(&stored, now).is_some())
+        cluster.read(|state| state.incident_for_activity(&stored, now).is_some())
     };
-    if !is_wanted() && cluster.catch_up().await.is_err() {
+    if !has_incident() && cluster.catch_up().await.is_err() {
         return Outcome::Deferred;
     }
-    if !is_wanted() {
+    if !has_incident() {
         return Outcome::NoIncident;
     }
 
@@ -80,8 +81,8 @@ pub(super) async fn store(
     }
 }
 
-/// Converts activity to the form of an alert, which is what the blocks of the history hold. The parser
-/// derives its origin as it does for the alerts of this agent.
+/// Wraps activity in an alert, since history blocks hold only alerts. The parser derives the origin
+/// the same way as for the agent's real alerts.
 fn to_stored(
     submitter: &AlertSubmitter,
     agent: &Text,
@@ -89,13 +90,13 @@ fn to_stored(
 ) -> Option<StoredAlert> {
     for entry in &mut activity.entries {
         entry.origin.clear();
-        entry.shorten(TEXT_BYTES_MAX);
+        entry.truncate(TEXT_BYTES_MAX);
     }
 
-    // The agent can claim any fields as its origin. Converting them to `OriginFields` and back
-    // drops those that are not fields of an origin.
+    // The agent can put arbitrary fields in the origin. A round trip through `OriginFields` drops
+    // any that don't belong.
     let claimed = activity.origin.unwrap_or_default().to_alert("");
-    let mut alert = OriginFields::of(&claimed).to_alert(&activity.hostname);
+    let mut alert = OriginFields::from_alert(&claimed).to_alert(&activity.hostname);
     alert.tags = tags(&activity.entries);
     let entries = journal::pack(activity.entries);
     alert.add_field(ENTRIES_FIELD, FieldValue::Text(entries.into()));
@@ -111,14 +112,14 @@ fn to_stored(
     })
 }
 
-/// Returns the URLs in the entries, and the hashes of their programs except those of the system.
+/// Collects the URLs and program hashes from `entries`, skipping the hashes of system programs.
 fn tags(entries: &[JournalEntry]) -> Arc<[Text]> {
     let files = entries.iter().flat_map(JournalEntry::hashed_files);
     let hashes =
         files.filter_map(|(path, hash)| (!journal::is_system_program(path)).then_some(hash));
     let urls = entries
         .iter()
-        .flat_map(|it| journal::urls(&it.command_line));
+        .flat_map(|entry| journal::urls(&entry.command_line));
 
     let mut tags = BTreeSet::new();
     for tag in hashes.chain(urls).filter(|tag| tag.len() <= TAG_BYTES_MAX) {
@@ -129,7 +130,7 @@ fn tags(entries: &[JournalEntry]) -> Arc<[Text]> {
     tags.into_iter().map(Text::from).collect()
 }
 
-/// Returns whether a message is larger than any that an agent makes.
+/// Returns whether a message is larger than a well-behaved agent would send.
 pub(super) fn is_too_large(activity: &v1::Activity) -> bool {
     activity.entries.len() > ACTIVITY_ENTRIES_MAX || activity.encoded_len() > MESSAGE_BYTES_MAX
 }

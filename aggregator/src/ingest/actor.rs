@@ -1,4 +1,4 @@
-//! The batcher as an actor: collects submitted batches, proposes them and returns the results.
+//! The batcher actor, which collects submitted batches, proposes them and returns the results.
 
 use std::sync::Arc;
 use std::time::Instant;
@@ -10,18 +10,16 @@ use tiercel_raft::ProposeError;
 use tiercel_state::Batch;
 use tokio::sync::oneshot;
 
-use super::batcher::{
-    Batcher, FOLLOWING_IN_FLIGHT_MAX, LEADING_IN_FLIGHT_MAX, Submission, Urgency,
-};
+use super::batcher::{Batcher, FOLLOWER_IN_FLIGHT_MAX, LEADER_IN_FLIGHT_MAX, Submission, Urgency};
 use super::metrics::IngestMetrics;
 use super::proposer::{Proposer, ReplyHandle};
 use crate::progress;
 
-/// Limit for messages in the mailbox. The batcher limits the submitted bytes. When the mailbox is
-/// full, the agent is asked to retry later.
+/// The mailbox capacity. Agents must retry later when the mailbox is full. The batcher enforces a
+/// separate byte limit.
 const MAILBOX_MESSAGES_MAX: usize = 1024;
 
-/// Asks the actor to propose batches, and to send the result to `handle`.
+/// Proposes `batches` and sends the result to `handle`.
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
 pub(super) struct Submit {
@@ -29,7 +27,7 @@ pub(super) struct Submit {
     pub(super) handle: ReplyHandle,
 }
 
-/// Replies when all earlier submissions have a result.
+/// Replies once all earlier submissions have completed.
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
 pub(super) struct Drain(pub(super) oneshot::Sender<()>);
@@ -45,9 +43,8 @@ pub(super) struct BatcherActor {
     proposer: Proposer,
     metrics: Arc<IngestMetrics>,
     history: Option<Arc<History>>,
-    drains: Vec<oneshot::Sender<()>>,
-    /// Whether a timer for [`Flush`] is set.
-    will_flush: bool,
+    drain_waiters: Vec<oneshot::Sender<()>>,
+    flush_scheduled: bool,
 }
 
 impl BatcherActor {
@@ -61,41 +58,40 @@ impl BatcherActor {
             proposer,
             metrics,
             history,
-            drains: Vec::new(),
-            will_flush: false,
+            drain_waiters: Vec::new(),
+            flush_scheduled: false,
         }
     }
 
     /// Proposes all submissions that are due, and sets a timer for the rest.
     fn flush(&mut self, ctx: &mut Context<Self>) {
-        let leads = self.proposer.leads();
-        // Pause while the leader's history is congested. Archives read from that history, so it
-        // must not drop alerts. Agents keep their alerts meanwhile.
-        let is_congested = leads && self.history.as_deref().is_some_and(History::is_congested);
+        let is_leader = self.proposer.is_leader();
+        // Pause while the leader's history is congested. Archives read from the history, so it must
+        // not drop alerts. Agents hold on to their alerts in the meantime.
+        let is_congested = is_leader && self.history.as_deref().is_some_and(History::is_congested);
         self.batcher.set_paused(is_congested);
 
-        let in_flight_max = if leads {
-            LEADING_IN_FLIGHT_MAX
+        let in_flight_max = if is_leader {
+            LEADER_IN_FLIGHT_MAX
         } else {
-            FOLLOWING_IN_FLIGHT_MAX
+            FOLLOWER_IN_FLIGHT_MAX
         };
-        while let Some((urgency, taken)) = self.batcher.take(in_flight_max, Instant::now()) {
-            self.propose(urgency, taken, ctx);
+        while let Some((urgency, submissions)) = self.batcher.take(in_flight_max, Instant::now()) {
+            self.propose(urgency, submissions, ctx);
         }
 
         if let Some(wait) = self.batcher.due_in(Instant::now())
             && !wait.is_zero()
-            && !self.will_flush
+            && !self.flush_scheduled
         {
             ctx.notify_later(Flush, wait);
-            self.will_flush = true;
+            self.flush_scheduled = true;
         }
 
-        // Each of `drains` is a caller that waits until nothing is pending any more.
         if self.batcher.is_idle() {
-            for drain in self.drains.drain(..) {
+            for waiter in self.drain_waiters.drain(..) {
                 // The caller may have timed out.
-                drain.send(()).ok();
+                waiter.send(()).ok();
             }
         }
         self.metrics
@@ -103,24 +99,24 @@ impl BatcherActor {
             .set(self.batcher.pending_bytes() as f64);
     }
 
-    /// Proposes the submissions as one command, and tells the batcher when the proposal has ended.
+    /// Proposes the submissions as one command and notifies the batcher on completion.
     fn propose(
         &mut self,
         urgency: Urgency,
-        taken: Vec<Submission<ReplyHandle>>,
+        submissions: Vec<Submission<ReplyHandle>>,
         ctx: &mut Context<Self>,
     ) {
         self.metrics.proposals.increment(1);
-        let items: usize = taken
+        let items: usize = submissions
             .iter()
             .flat_map(|submission| &submission.batches)
             .map(|batch| batch.items.len())
             .sum();
         self.metrics.proposed_items.increment(items as u64);
 
-        let mut proposal = Box::pin(self.proposer.clone().propose(taken));
-        // The first poll submits the proposal, so proposals keep their order regardless of later
-        // polling.
+        let mut proposal = Box::pin(self.proposer.clone().propose(submissions));
+        // The first poll submits the proposal. Polling here keeps proposals in order, regardless of
+        // how their futures are scheduled later.
         if (&mut proposal).now_or_never().is_some() {
             self.batcher.finished(urgency);
             return;
@@ -140,7 +136,7 @@ impl Actor for BatcherActor {
         progress::report(ctx, self.proposer.cluster.components().clone(), "batcher");
     }
 
-    /// Ends the thread, which runs only this actor.
+    /// Stops this actor's dedicated thread.
     fn stopped(&mut self, _: &mut Self::Context) {
         Arbiter::current().stop();
     }
@@ -154,7 +150,7 @@ impl Handler<Submit> for BatcherActor {
             .batcher
             .add(submit.handle, submit.batches, Instant::now())
         {
-            drop(handle.answer.send(Err(ProposeError::Busy)));
+            drop(handle.sender.send(Err(ProposeError::Busy)));
         }
         self.flush(ctx);
     }
@@ -164,7 +160,7 @@ impl Handler<Flush> for BatcherActor {
     type Result = ();
 
     fn handle(&mut self, _: Flush, ctx: &mut Self::Context) {
-        self.will_flush = false;
+        self.flush_scheduled = false;
         self.flush(ctx);
     }
 }
@@ -173,7 +169,7 @@ impl Handler<Drain> for BatcherActor {
     type Result = ();
 
     fn handle(&mut self, drain: Drain, ctx: &mut Self::Context) {
-        self.drains.push(drain.0);
+        self.drain_waiters.push(drain.0);
         self.flush(ctx);
     }
 }

@@ -1,5 +1,5 @@
-//! Decides whether the certificate of an agent is accepted. The handshake has verified everything but
-//! its expiration and its revocation.
+//! Checks agent certificates for expiration and revocation. The TLS handshake verifies everything
+//! else.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
@@ -14,26 +14,26 @@ use tracing::warn;
 
 use super::submit::AlertSubmitter;
 
-/// The failed component of an agent that is rejected because its certificate is revoked.
+/// The component that's reported as failed when an agent's certificate is revoked.
 pub(crate) const REVOCATION_COMPONENT: &str = "revocation";
 
-const JOIN_AGAIN: &str = AgentCa::JOIN_HINT;
+const REJOIN_HINT: &str = AgentCa::JOIN_HINT;
 
-/// The second in which a rejection was last logged. A rejected agent can send any number of requests.
-static LOGGED_IN_SECOND: AtomicU64 = AtomicU64::new(0);
+/// Limits rejection logs to one per second, since a rejected agent can flood us with requests.
+static LAST_LOGGED_SECOND: AtomicU64 = AtomicU64::new(0);
 
-/// Why a certificate is not accepted for alerts.
+/// The reason a certificate can't be used to send alerts.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Rejection {
     Revoked,
-    /// The certificate has expired at this time, and can be renewed.
+    /// The certificate expired at the given time but can still be renewed.
     Expired(UnixMillis),
-    /// The certificate has expired at this time, and cannot be renewed for this reason.
-    Lapsed(UnixMillis, &'static str),
+    /// The certificate expired at the given time and can't be renewed, for the given reason.
+    Unrenewable(UnixMillis, &'static str),
 }
 
 impl Rejection {
-    pub(super) fn of(cluster: &Cluster, peer: &Peer, ca: Option<&AgentCa>) -> Option<Self> {
+    pub(super) fn for_peer(cluster: &Cluster, peer: &Peer, ca: Option<&AgentCa>) -> Option<Self> {
         if is_revoked(cluster, peer) {
             return Some(Self::Revoked);
         }
@@ -48,46 +48,48 @@ impl Rejection {
             _ if is_removed(cluster, peer) => "the agent was removed",
             None => "this member has no `agent_ca`",
             Some(ca) if Duration::from_millis(now.since_ms(expired_at)) > ca.renewal_grace() => {
-                "that is longer ago than `agent_ca.renewal_grace`"
+                "`agent_ca.renewal_grace` has elapsed"
             }
             Some(_) => return Some(Self::Expired(expired_at)),
         };
-        Some(Self::Lapsed(expired_at, reason))
+        Some(Self::Unrenewable(expired_at, reason))
     }
 
-    /// Says what is wrong and what helps.
+    /// Describes the problem and how to fix it.
     fn describe(&self) -> String {
         match self {
-            Self::Revoked => format!("the certificate of this agent is revoked; {JOIN_AGAIN}"),
+            Self::Revoked => format!("this agent's certificate was revoked; {REJOIN_HINT}"),
             Self::Expired(at) => format!(
-                "the certificate of this agent has expired at {}, and was not renewed; renew it with \
-                 `tiercel-certs renew`, or {JOIN_AGAIN}",
+                "this agent's certificate expired at {}; renew it with `tiercel-certs renew`, or \
+                 {REJOIN_HINT}",
                 rfc3339(*at)
             ),
-            Self::Lapsed(at, reason) => format!(
-                "the certificate of this agent has expired at {}, and {reason}; {JOIN_AGAIN}",
+            Self::Unrenewable(at, reason) => format!(
+                "this agent's certificate expired at {} and can't be renewed because {reason}; \
+                 {REJOIN_HINT}",
                 rfc3339(*at)
             ),
         }
     }
 
-    /// Tells the leader of the rejection, so that the agent is listed, and returns the response.
+    /// Reports the rejection to the leader so that it shows up in the agent list, and returns the
+    /// status to respond with.
     pub(super) fn report(self, submitter: &AlertSubmitter, peer: &Peer) -> Status {
         let agent = peer.identity.name();
         let reason = self.describe();
         let second = submitter.cluster.now().0 / 1_000;
-        if LOGGED_IN_SECOND.swap(second, Ordering::Relaxed) != second {
+        if LAST_LOGGED_SECOND.swap(second, Ordering::Relaxed) != second {
             warn!(agent, address = %peer.address, reason, "rejected a certificate");
         }
 
-        // Whoever still has a revoked certificate must not undo the removal of its agent.
+        // Don't let the holder of a revoked certificate bring a removed agent back.
         if self == Self::Revoked && is_removed(&submitter.cluster, peer) {
             return self.into();
         }
 
         let name = match self {
             Self::Revoked => REVOCATION_COMPONENT,
-            Self::Expired(_) | Self::Lapsed(..) => "certificate",
+            Self::Expired(_) | Self::Unrenewable(..) => "certificate",
         };
         let component = Component {
             name: name.to_owned(),
@@ -109,19 +111,19 @@ impl Rejection {
     }
 }
 
-/// Agents take `PermissionDenied` as the request to join again.
+/// Agents treat `PermissionDenied` as a signal to rejoin.
 impl From<Rejection> for Status {
     fn from(rejection: Rejection) -> Self {
         match rejection {
             Rejection::Expired(_) => Self::unauthenticated(rejection.describe()),
-            Rejection::Revoked | Rejection::Lapsed(..) => {
+            Rejection::Revoked | Rejection::Unrenewable(..) => {
                 Self::permission_denied(rejection.describe())
             }
         }
     }
 }
 
-/// Returns whether the agent was removed after it had got this certificate.
+/// Returns whether the agent was removed after this certificate was issued.
 fn is_removed(cluster: &Cluster, peer: &Peer) -> bool {
     let removed_at = cluster.read(|state| state.agents().removed_at(peer.identity.name()));
     removed_at >= Some(peer.not_before.into())

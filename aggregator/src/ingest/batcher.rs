@@ -1,5 +1,5 @@
-//! Groups submissions into proposals: many alerts share one fsync, but a single alert does not
-//! wait.
+//! Groups submissions into proposals, so that many alerts share one fsync without delaying a lone
+//! alert.
 
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
@@ -8,43 +8,43 @@ use tiercel_alert::{Origin, Text};
 use tiercel_proto::Lane;
 use tiercel_state::{Batch, Item, Numbering, Target, is_reserved};
 
-/// Size limit of a proposal. It must reach each member within one heartbeat interval.
+/// A proposal must be small enough to reach every member within one heartbeat interval.
 const PROPOSAL_BYTES_MAX: usize = 512 << 10;
-/// Limit for items of a proposal; applying this number takes a few milliseconds.
+/// Applying this many items takes a few milliseconds.
 const PROPOSAL_ITEMS_MAX: usize = 2_000;
 
-/// How long a submission waits for others while proposals are in progress: about one fsync.
+/// How long a submission waits for others while proposals are in flight: about one fsync.
 const LINGER: Duration = Duration::from_millis(5);
 
-/// Limit for concurrent proposals on the leader: one is written, one is replicated and two are
-/// queued.
-pub(super) const LEADING_IN_FLIGHT_MAX: usize = 4;
-/// Limit for concurrent proposals that a follower forwards to the leader. Several proposals could
-/// overtake each other, which would look like a gap in the sequence of an agent.
-pub(super) const FOLLOWING_IN_FLIGHT_MAX: usize = 1;
+/// The maximum number of concurrent proposals on the leader: one being written, one being
+/// replicated and two queued.
+pub(super) const LEADER_IN_FLIGHT_MAX: usize = 4;
+/// A follower forwards one proposal at a time. Concurrent proposals could be reordered, which would
+/// look like a gap in an agent's sequence.
+pub(super) const FOLLOWER_IN_FLIGHT_MAX: usize = 1;
 
-/// Limit for pending submissions in bytes. Beyond it agents are asked to retry later; they keep the
-/// alerts on disk.
+/// The maximum total size of pending submissions. Past this limit, agents must keep their alerts on
+/// disk and retry later.
 const PENDING_BYTES_MAX: usize = 64 << 20;
 /// The part of [`PENDING_BYTES_MAX`] that is reserved for critical alerts.
 const URGENT_BYTES_MAX: usize = PENDING_BYTES_MAX / 4;
 
-/// Size of an item in the log in addition to its texts and its body: fingerprint, lengths and
+/// An item's size in the log, excluding its strings and body. Covers the fingerprint, lengths and
 /// numbers.
 const ITEM_OVERHEAD_BYTES: usize = 200;
 
-/// Size of the length prefix of a text.
+/// The size of a string's length prefix.
 const TEXT_OVERHEAD_BYTES: usize = 3;
 
-/// Submissions that wait for a proposal. `T` identifies the caller of each one.
+/// Submissions waiting to be proposed. `T` identifies each submission's caller.
 #[derive(Debug)]
 pub(super) struct Batcher<T> {
-    /// Critical alerts have their own queue, so that they do not wait behind a storm.
+    /// Critical alerts have their own queue so that they don't get stuck behind an alert storm.
     urgent: Queue<T>,
     normal: Queue<T>,
 }
 
-/// Selects a queue of the [`Batcher`].
+/// Selects one of the [`Batcher`]'s queues.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Urgency {
     Urgent,
@@ -57,7 +57,7 @@ struct Queue<T> {
     linger: Duration,
     bytes_max: usize,
     pending: VecDeque<Submission<T>>,
-    /// Total of all pending submissions.
+    /// The total size of the pending submissions.
     load: Load,
     in_flight: usize,
     is_paused: bool,
@@ -69,7 +69,7 @@ pub(super) struct Submission<T> {
     pub(super) handle: T,
     pub(super) batches: Vec<Batch>,
     load: Load,
-    came_at: Instant,
+    enqueued_at: Instant,
 }
 
 /// Size of a submission.
@@ -97,7 +97,7 @@ impl<T> Batcher<T> {
         self.queue(urgency).add(handle, batches, now)
     }
 
-    /// Returns the submissions of the next proposal if it is due. `in_flight_max` applies to each
+    /// Returns the submissions for the next proposal, if one is due. `in_flight_max` applies per
     /// queue.
     pub(super) fn take(
         &mut self,
@@ -110,7 +110,7 @@ impl<T> Batcher<T> {
             .find_map(take)
     }
 
-    /// Holds back all alerts except critical ones, or stops doing so.
+    /// Pauses or resumes non-critical alerts.
     pub(super) fn set_paused(&mut self, is_paused: bool) {
         self.normal.is_paused = is_paused;
     }
@@ -120,12 +120,13 @@ impl<T> Batcher<T> {
         self.queue(urgency).in_flight -= 1;
     }
 
-    /// Time for which the next proposal waits for more submissions; `None` if there is none.
+    /// Returns the time until the next non-critical proposal is due, or `None` if the normal queue
+    /// is empty.
     pub(super) fn due_in(&self, now: Instant) -> Option<Duration> {
         self.normal.due_in(now)
     }
 
-    /// Whether there are no pending submissions and no proposals in progress.
+    /// Returns whether nothing is pending or in flight.
     pub(super) fn is_idle(&self) -> bool {
         [&self.urgent, &self.normal]
             .iter()
@@ -157,9 +158,8 @@ impl<T> Queue<T> {
     }
 
     fn add(&mut self, handle: T, batches: Vec<Batch>, now: Instant) -> Result<(), T> {
-        let load = Load::of(&batches);
-        // A submission above the limit is accepted when nothing else is pending, otherwise it would
-        // always be rejected.
+        let load = Load::from_batches(&batches);
+        // Accept an oversized submission when the queue is empty, or it would never get through.
         if !self.pending.is_empty() && self.load.bytes + load.bytes > self.bytes_max {
             return Err(handle);
         }
@@ -168,7 +168,7 @@ impl<T> Queue<T> {
             handle,
             batches,
             load,
-            came_at: now,
+            enqueued_at: now,
         });
         Ok(())
     }
@@ -185,11 +185,11 @@ impl<T> Queue<T> {
         let mut taken = Vec::new();
         let mut load = Load::default();
         while let Some(next) = self.pending.front() {
-            let more = load.plus(next.load);
-            if !taken.is_empty() && more.is_over() {
+            let combined = load.plus(next.load);
+            if !taken.is_empty() && combined.exceeds_limit() {
                 break;
             }
-            load = more;
+            load = combined;
             taken.extend(self.pending.pop_front());
         }
 
@@ -203,7 +203,7 @@ impl<T> Queue<T> {
         Some(if self.is_paused {
             self.linger
         } else {
-            (first.came_at + self.linger).saturating_duration_since(now)
+            (first.enqueued_at + self.linger).saturating_duration_since(now)
         })
     }
 
@@ -213,7 +213,7 @@ impl<T> Queue<T> {
 }
 
 impl Load {
-    fn of(batches: &[Batch]) -> Self {
+    fn from_batches(batches: &[Batch]) -> Self {
         let mut load = Self::default();
         for batch in batches {
             load.items += batch.items.len();
@@ -240,16 +240,16 @@ impl Load {
         self.bytes >= PROPOSAL_BYTES_MAX || self.items >= PROPOSAL_ITEMS_MAX
     }
 
-    fn is_over(self) -> bool {
+    fn exceeds_limit(self) -> bool {
         self.bytes > PROPOSAL_BYTES_MAX || self.items > PROPOSAL_ITEMS_MAX
     }
 }
 
-/// Maximum size of a group in the log, without its labels: a key and three intervals.
+/// The maximum size of a group in the log, excluding labels: a key and three intervals.
 const GROUPING_BYTES: usize = 36;
 /// Maximum size of an inhibition in the log.
 const INHIBITION_BYTES: usize = 28;
-/// Size of a response record without its texts.
+/// The size of a response record, excluding its strings.
 const RECORD_OVERHEAD_BYTES: usize = 32;
 
 fn text_bytes(text: &Text) -> usize {
@@ -257,8 +257,8 @@ fn text_bytes(text: &Text) -> usize {
 }
 
 fn origin_bytes(origin: &Origin) -> usize {
-    let texts = [&origin.host, &origin.user, &origin.address, &origin.name];
-    texts.into_iter().map(text_bytes).sum()
+    let fields = [&origin.host, &origin.user, &origin.address, &origin.name];
+    fields.into_iter().map(text_bytes).sum()
 }
 
 fn target_bytes(target: &Target) -> usize {
@@ -295,15 +295,15 @@ fn item_bytes(item: &Item) -> usize {
     ITEM_OVERHEAD_BYTES + content
 }
 
-/// Whether a batch is critical and may overtake other batches. A batch of an agent is critical if
-/// its lane is, because the batches of a lane must keep their order. A batch of the HTTP input is
-/// judged by its alerts: that input submits only one batch at a time.
+/// Returns whether a batch is critical and may jump the queue. For agents, this depends on the
+/// lane, because batches within a lane must stay in order. The HTTP input submits only one batch at
+/// a time, so its batches can be classified by their alerts.
 fn is_urgent(batch: &Batch) -> bool {
     match &batch.numbering {
         Numbering::Spool { spool, lane, .. } if !is_reserved(*spool) => *lane == Lane::Critical,
         Numbering::Activity => false,
         Numbering::Spool { .. } | Numbering::Direct => batch.items.iter().any(|item| match item {
-            Item::Alert(alert) => Lane::of(alert.priority) == Lane::Critical,
+            Item::Alert(alert) => Lane::for_priority(alert.priority) == Lane::Critical,
             Item::Skip { .. } | Item::Invalid { .. } => false,
         }),
     }
@@ -371,7 +371,7 @@ mod tests {
     }
 
     #[test]
-    fn critical_submission_overtakes_others_and_does_not_linger() {
+    fn critical_submission_jumps_queue_without_lingering() {
         let now = Instant::now();
         let mut batcher = Batcher::new();
         batcher.add(1, batch(Lane::Rest, 1), now).unwrap();
@@ -381,7 +381,7 @@ mod tests {
         assert_eq!(
             handles(batcher.take(1, now)),
             [3],
-            "although no other proposal may start"
+            "critical alerts should have their own in-flight limit"
         );
         batcher
             .add(4, batch(Lane::Critical, 1), now + LINGER)
@@ -402,7 +402,7 @@ mod tests {
         assert_eq!(
             batcher.due_in(now + LINGER),
             Some(LINGER),
-            "the timer continues"
+            "the timer should keep running"
         );
         batcher.set_paused(false);
         assert_eq!(handles(batcher.take(4, now + LINGER)), [1]);
@@ -418,7 +418,10 @@ mod tests {
         assert_eq!(handles(batcher.take(4, now)), [1, 2]);
         assert_eq!(handles(batcher.take(4, now)), [3]);
         assert_eq!(handles(batcher.take(4, now)), [4]);
-        assert!(batcher.take(3, now).is_none(), "three are in progress");
+        assert!(
+            batcher.take(3, now).is_none(),
+            "three proposals are already in flight"
+        );
     }
 
     #[test]
@@ -426,28 +429,27 @@ mod tests {
         let now = Instant::now();
         let mut batcher = Batcher::new();
         let per_submission = 20_000 * ITEM_OVERHEAD_BYTES;
-        let fitting =
+        let capacity =
             u32::try_from((PENDING_BYTES_MAX - URGENT_BYTES_MAX) / per_submission).unwrap();
-        for handle in 0..fitting {
+        for handle in 0..capacity {
             batcher.add(handle, batch(Lane::Rest, 20_000), now).unwrap();
         }
         assert_eq!(batcher.add(99, batch(Lane::Rest, 20_000), now), Err(99));
         batcher.take(4, now).unwrap();
         assert_eq!(batcher.add(99, batch(Lane::Rest, 20_000), now), Ok(()));
         let critical =
-            (0..fitting).filter(|_| batcher.add(0, batch(Lane::Critical, 20_000), now).is_ok());
+            (0..capacity).filter(|_| batcher.add(0, batch(Lane::Critical, 20_000), now).is_ok());
         assert_eq!(
             critical.count(),
             URGENT_BYTES_MAX / per_submission,
-            "critical alerts have their own room"
+            "critical alerts should have reserved capacity"
         );
         assert!(batcher.pending_bytes() <= PENDING_BYTES_MAX);
     }
 
     #[test]
     fn estimated_size_is_at_least_the_encoded_size() {
-        // The items have long texts, large numbers and many targets, so that every part of the
-        // estimate matters.
+        // Use long strings, large numbers and many targets to exercise every part of the estimate.
         let group = Grouping {
             key: tiercel_state::GroupKey(u128::MAX),
             labels: vec![
@@ -527,14 +529,13 @@ mod tests {
             },
         ];
         for item in items {
-            let stored = postcard::to_stdvec(&item).unwrap().len();
+            let encoded = postcard::to_stdvec(&item).unwrap().len();
             let estimated = item_bytes(&item);
 
-            // `stored` is the encoded size. The estimate must never be lower, and may be a few
-            // kilobytes higher.
+            // The estimate may be a few kilobytes too high, but never too low.
             assert!(
-                (stored..=stored + ITEM_OVERHEAD_BYTES + 4_000).contains(&estimated),
-                "{estimated} for {stored}"
+                (encoded..=encoded + ITEM_OVERHEAD_BYTES + 4_000).contains(&estimated),
+                "estimated {estimated} bytes, encoded {encoded}"
             );
         }
     }

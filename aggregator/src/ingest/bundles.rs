@@ -1,4 +1,4 @@
-//! Sends an agent its rule bundle, and commits its results.
+//! Sends rule bundles to agents and commits the results that they report.
 
 use std::sync::Arc;
 
@@ -9,24 +9,24 @@ use tiercel_state::{Author, AuthorKind, BundleChange, BundleReport, BundleResult
 use tokio::sync::{Semaphore, mpsc, watch};
 use tonic::Status;
 
-/// Limit for agents whose bundle changes this node handles at the same time, so that a rollout does
-/// not delay alerts. Further agents wait, and only their latest status is kept.
+/// The maximum number of bundle changes that this member handles concurrently, so that a rollout
+/// doesn't delay alerts. Other agents wait, and only their latest status is kept.
 pub(super) const CHANGES_MAX: usize = 16;
 
-/// Limit for the reason of a failure. Every member keeps it in memory.
+/// The maximum length of a failure reason, which every member keeps in memory.
 const FAILURE_BYTES_MAX: usize = 512;
 
-/// Sends one agent the rule bundle that is assigned to it, and reports its status to the cluster.
+/// Sends an agent its assigned rule bundle and reports the agent's status to the cluster.
 pub(super) struct BundleSync {
     pub(super) cluster: Cluster,
     pub(super) agent: Text,
-    /// The stream to the agent. The sender is weak, so that the stream ends with the session.
+    /// The stream to the agent. A weak sender lets the stream close when the session ends.
     pub(super) responses: mpsc::WeakSender<Result<v1::ForwardResponse, Status>>,
-    /// The [`CHANGES_MAX`] permits that the sessions of all agents share.
+    /// The [`CHANGES_MAX`] permits, shared by all agent sessions.
     pub(super) permits: Arc<Semaphore>,
 }
 
-/// What the agent and the cluster do not know yet.
+/// Updates to send to the agent and the cluster.
 #[derive(Default, PartialEq)]
 struct Changes {
     for_agent: Option<v1::UseBundle>,
@@ -34,13 +34,13 @@ struct Changes {
 }
 
 impl BundleSync {
-    /// Handles the bundle status of each heartbeat until the session ends. The status is `None` if
-    /// the agent accepts no bundles.
+    /// Processes the bundle status from each heartbeat until the session ends. The status is `None`
+    /// if the agent doesn't accept bundles.
     pub(super) async fn run(self, mut statuses: watch::Receiver<Option<v1::BundleStatus>>) {
         while statuses.changed().await.is_ok() {
             let status = statuses.borrow_and_update().clone();
             if let Err(error) = self.sync(status.as_ref()).await {
-                tracing::debug!(agent = &*self.agent, %error, "failed to update rule bundle of agent, retrying");
+                tracing::debug!(agent = &*self.agent, %error, "failed to update agent's rule bundle, retrying");
             }
         }
     }
@@ -55,9 +55,8 @@ impl BundleSync {
         Ok(())
     }
 
-    /// Reports the agent's rule bundle to the cluster, and sends the agent its assigned bundle,
-    /// each only if it has changed. A status without labels is ignored: the agent does not know the
-    /// labels of its node yet, and they decide which bundle it gets.
+    /// Sends any changes to the cluster and the agent. Ignores a status without labels, because
+    /// labels determine the bundle and the agent hasn't loaded them yet.
     async fn sync(&self, status: Option<&v1::BundleStatus>) -> anyhow::Result<()> {
         let has_no_labels = status.is_some_and(|status| status.labels.is_empty());
         if has_no_labels || self.changes(status) == Changes::default() {
@@ -65,7 +64,7 @@ impl BundleSync {
         }
 
         let _permit = self.permits.acquire().await?;
-        // A member that is behind the others would send an outdated bundle.
+        // A lagging member would send a stale bundle.
         self.cluster.catch_up().await?;
 
         if let Some(report) = self.changes(status).for_cluster {
@@ -78,15 +77,15 @@ impl BundleSync {
                 .await??;
         }
 
-        // The changes are computed again, because the report may have rolled back a bundle.
+        // Recompute the changes, since the report may have triggered a rollback.
         match self.changes(status).for_agent {
             Some(bundle) => self.send(v1::forward_response::Kind::UseBundle(bundle)),
             None => Ok(()),
         }
     }
 
-    /// Compares the bundle status of the agent with the state of the cluster, and returns what each
-    /// side has to be told. `status` is `None` if the agent accepts no bundles.
+    /// Compares the agent's bundle status with the cluster state and returns the updates that each
+    /// side needs.
     fn changes(&self, status: Option<&v1::BundleStatus>) -> Changes {
         let now = self.cluster.now();
         self.cluster.read(|state| {
@@ -96,25 +95,24 @@ impl BundleSync {
                 return Changes::default();
             }
 
-            // The cluster is told only a report that differs from the one that it has.
-            let if_new =
-                |report| Some(report).filter(|report| *report != bundles.report_of(&self.agent));
+            let if_changed =
+                |report| Some(report).filter(|report| *report != bundles.agent_report(&self.agent));
             let Some(status) = status else {
                 return Changes {
                     for_agent: None,
-                    for_cluster: if_new(BundleReport::default()),
+                    for_cluster: if_changed(BundleReport::default()),
                 };
             };
 
-            // The agent names the last bundle that it has received by its signature. An empty
-            // signature and version 0 stand for no bundle.
+            // The agent identifies the last bundle it received by signature. An empty signature and
+            // version 0 mean no bundle.
             let assigned = bundles.assigned_to(&status.labels);
             let assigned_signature = assigned.map_or(&[][..], |rollout| &rollout.bundle.signature);
             let is_received = *status.received == *assigned_signature;
             let report = BundleReport {
                 active: status.version,
                 assigned: assigned.map_or(0, |rollout| rollout.bundle.version),
-                // The result that the agent reports is about the bundle that it has received.
+                // The agent's result applies only to the bundle that it received.
                 result: if is_received {
                     result(status)
                 } else {
@@ -129,7 +127,7 @@ impl BundleSync {
             });
             Changes {
                 for_agent,
-                for_cluster: if_new(report),
+                for_cluster: if_changed(report),
             }
         })
     }

@@ -1,8 +1,8 @@
-//! Detects that two machines use the certificate of one agent.
+//! Detects when two machines share an agent certificate.
 //!
-//! The heartbeats of two machines alternate between two connections, whereas an agent that
-//! reconnects never returns to an old connection. Each member checks its own agents, and the leader
-//! also checks the agents of all other members.
+//! Heartbeats from two machines alternate between two connections, whereas a reconnecting agent
+//! never goes back to an old connection. Each member checks its own agents, and the leader checks
+//! all of them.
 
 use std::collections::HashMap;
 use std::net::SocketAddr;
@@ -13,42 +13,43 @@ use tiercel_health::{Component, State};
 use tiercel_raft::wall_clock;
 use tiercel_state::AgentReport;
 
-/// The component of the agent that is marked as failed when its certificate is shared.
+/// The agent component that's marked as failed when the certificate is shared.
 pub(crate) const IDENTITY_COMPONENT: &str = "identity";
 
-/// How often heartbeats must return to the previous connection to prove that there are two
-/// machines. A single return can be a heartbeat that the network has delayed.
-const RETURNS_MIN: u32 = 3;
+/// How many times heartbeats must switch back to the previous connection before we conclude that
+/// there are two machines. A single flap could just be a delayed heartbeat.
+const FLAPS_MIN: u32 = 3;
 
-/// Connections and their changes are forgotten after this time: twelve heartbeats.
-const REMEMBERED: Duration = Duration::from_mins(2);
+/// How long connections and flaps are tracked: 12 heartbeat intervals.
+const TRACKING_WINDOW: Duration = Duration::from_mins(2);
 
-/// Limit for tracked agents, the same as for the list of agents. Further agents are not checked.
+/// The maximum number of agents to track, matching the limit on the agent list. Additional agents
+/// aren't checked.
 const AGENTS_MAX: usize = 100_000;
 
 #[derive(Debug, Default)]
-pub(super) struct CertificateUses {
-    by_agent: HashMap<Text, Uses>,
-    cleaned_at: Option<Instant>,
+pub(super) struct SharedCertificateDetector {
+    by_agent: HashMap<Text, ConnectionHistory>,
+    pruned_at: Option<Instant>,
 }
 
-/// The recent connections with the certificate of one agent.
+/// Recent connections that used one agent's certificate.
 #[derive(Debug)]
-struct Uses {
-    /// Address and boot ID of the latest connection, and of the one before.
+struct ConnectionHistory {
+    /// The address and boot ID of the latest and previous connections.
     connections: [(SocketAddr, Text); 2],
     seen_at: Instant,
-    /// How often a heartbeat came from the previous connection instead of the latest one.
-    returns: u32,
-    returned_at: Instant,
-    /// The failed component. It is not updated while the problem lasts, because each change would
-    /// be written to the log.
-    fault: Option<Component>,
+    /// How many times a heartbeat arrived on the previous connection instead of the latest.
+    flaps: u32,
+    flapped_at: Instant,
+    /// The failed component. It stays unchanged while the problem persists, because every change
+    /// would be written to the log.
+    failure: Option<Component>,
 }
 
-impl CertificateUses {
-    /// Records the connection of a heartbeat. If two machines use the certificate, it adds a failed
-    /// component to `report`.
+impl SharedCertificateDetector {
+    /// Records which connection a heartbeat arrived on. Adds a failed component to `report` if two
+    /// machines are using the certificate.
     pub(super) fn check(
         &mut self,
         agent: &Text,
@@ -56,12 +57,11 @@ impl CertificateUses {
         report: &mut AgentReport,
         now: Instant,
     ) {
-        // From time to time, remove the agents without a heartbeat in the period `REMEMBERED`. If
-        // the table is still full, a new agent is not checked.
-        if self.cleaned_at.is_none_or(|at| now > at + REMEMBERED) {
+        // Periodically evict idle agents. If the table is still full, skip new agents.
+        if self.pruned_at.is_none_or(|at| now > at + TRACKING_WINDOW) {
             self.by_agent
-                .retain(|_, uses| now < uses.seen_at + REMEMBERED);
-            self.cleaned_at = Some(now);
+                .retain(|_, history| now < history.seen_at + TRACKING_WINDOW);
+            self.pruned_at = Some(now);
         }
         if self.by_agent.len() >= AGENTS_MAX && !self.by_agent.contains_key(agent) {
             return;
@@ -71,33 +71,32 @@ impl CertificateUses {
 
         // For a new agent, this connection is both the latest and the previous one.
         let connections = [connection.clone(), connection.clone()];
-        let new = Uses {
+        let new = ConnectionHistory {
             connections,
             seen_at: now,
-            returns: 0,
-            returned_at: now,
-            fault: None,
+            flaps: 0,
+            flapped_at: now,
+            failure: None,
         };
-        let uses = self.by_agent.entry(agent.clone()).or_insert(new);
-        uses.record_heartbeat(connection, now);
+        let history = self.by_agent.entry(agent.clone()).or_insert(new);
+        history.record_heartbeat(connection, now);
 
-        if let Some(fault) = &uses.fault {
+        if let Some(failure) = &history.failure {
             report
                 .components
                 .retain(|component| component.name != IDENTITY_COMPONENT);
-            report.components.push(fault.clone());
+            report.components.push(failure.clone());
         }
     }
 }
 
-impl Uses {
-    /// Records a heartbeat from this address and boot ID. A reconnecting agent does not return to
-    /// its previous connection, so repeated returns prove that two machines share the certificate.
+impl ConnectionHistory {
+    /// Records a heartbeat from the given address and boot ID.
     fn record_heartbeat(&mut self, connection: (SocketAddr, Text), now: Instant) {
-        // The suspicion ends when there has been no return for the period `REMEMBERED`.
-        if now > self.returned_at + REMEMBERED {
-            self.returns = 0;
-            self.fault = None;
+        // Reset after a full window without flaps.
+        if now > self.flapped_at + TRACKING_WINDOW {
+            self.flaps = 0;
+            self.failure = None;
         }
         self.seen_at = now;
 
@@ -108,22 +107,22 @@ impl Uses {
             return;
         }
 
-        // During an update, two agents can run on one machine.
+        // Two agents can run on the same machine during an upgrade.
         let is_same_machine = latest_address.ip() == address.ip() && latest_boot_id == boot_id;
         let is_previous_connection = previous.0 == *address;
         if is_previous_connection && !is_same_machine {
-            self.returns += 1;
-            self.returned_at = now;
+            self.flaps += 1;
+            self.flapped_at = now;
         }
         *previous = std::mem::replace(latest, connection);
 
-        if self.returns >= RETURNS_MIN && self.fault.is_none() {
+        if self.flaps >= FLAPS_MIN && self.failure.is_none() {
             let reason = format!(
-                "two machines use its certificate at the same time, from {} and {}; if its key is stolen, run \
-                 `tiercelctl revoke agent`",
+                "two machines are using this agent's certificate, from {} and {}; if the key was \
+                 stolen, run `tiercelctl revoke agent`",
                 previous.0, latest.0
             );
-            self.fault = Some(Component {
+            self.failure = Some(Component {
                 name: IDENTITY_COMPONENT.to_owned(),
                 state: State::Failed,
                 reason,
@@ -137,14 +136,13 @@ impl Uses {
 mod tests {
     use super::*;
 
-    /// Plays heartbeats of one agent, five seconds apart, and returns `!` for each heartbeat with a
-    /// fault and `.` for the others. Each letter names the connection of a heartbeat. All small
-    /// letters are on one machine, and each capital letter is another machine with the same boot
-    /// ID.
-    fn faults(heartbeats: &str) -> String {
-        let (mut uses, start) = (CertificateUses::default(), Instant::now());
-        let fault = |(number, letter): (u64, u8)| {
-            // The letter is the port. A capital letter is also the last byte of the IP address.
+    /// Replays one agent's heartbeats five seconds apart, and returns `!` for each one that's
+    /// flagged and `.` otherwise. Each letter is a connection. Lowercase letters share one machine,
+    /// and each uppercase letter is a different machine with the same boot ID.
+    fn replay(heartbeats: &str) -> String {
+        let (mut detector, start) = (SharedCertificateDetector::default(), Instant::now());
+        let check_heartbeat = |(number, letter): (u64, u8)| {
+            // The letter is the port. An uppercase letter is also the last byte of the IP address.
             let host = if letter.is_ascii_uppercase() {
                 letter
             } else {
@@ -152,7 +150,7 @@ mod tests {
             };
             let address = SocketAddr::from(([10, 0, 0, host], u16::from(letter)));
             let mut report = AgentReport::default();
-            uses.check(
+            detector.check(
                 &"web-1".into(),
                 address,
                 &mut report,
@@ -164,21 +162,21 @@ mod tests {
                 '!'
             }
         };
-        (0..).zip(heartbeats.bytes()).map(fault).collect()
+        (0..).zip(heartbeats.bytes()).map(check_heartbeat).collect()
     }
 
     #[test]
-    fn only_two_machines_that_keep_alternating_are_a_fault() {
-        assert_eq!(faults("aaXaXaXa"), ".....!!!");
-        assert_eq!(faults("abababab"), "........", "two agents on one node");
+    fn flags_only_repeated_flaps_between_machines() {
+        assert_eq!(replay("aaXaXaXa"), ".....!!!");
+        assert_eq!(replay("abababab"), "........", "two agents on one node");
         assert_eq!(
-            faults("aXYZbUVW"),
+            replay("aXYZbUVW"),
             "........",
             "an agent whose address changes"
         );
-        assert_eq!(faults("aaXXaXXX"), "........", "a delayed heartbeat");
+        assert_eq!(replay("aaXXaXXX"), "........", "a delayed heartbeat");
         assert_eq!(
-            faults(&format!("aXaXa{}", "a".repeat(26))),
+            replay(&format!("aXaXa{}", "a".repeat(26))),
             format!("....{}..", "!".repeat(25))
         );
     }

@@ -1,4 +1,4 @@
-//! Fields and tags that are added to each alert, such as the name of the cluster.
+//! Custom fields and tags that are added to every alert, such as the cluster name.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -6,18 +6,18 @@ use std::sync::Arc;
 use tiercel_alert::{Alert, FieldValue, Text};
 use tiercel_notify::AlertTemplate;
 
-/// What is added to each alert. The fields correspond to the options `customfields`,
-/// `templatedfields`, `customtags` and `bracketreplacer` of falcosidekick.
+/// Data to add to every alert. The fields correspond to falcosidekick's `customfields`,
+/// `templatedfields`, `customtags` and `bracketreplacer` options.
 #[derive(Debug, Clone, Default)]
 pub struct CustomData {
-    /// Names and values of fields.
+    /// Static fields, as name-value pairs.
     pub fields: Vec<(Text, Text)>,
-    /// Fields whose values are rendered from the alert. A template can use all of `fields`, and the
-    /// templated fields before it.
+    /// Fields whose values are rendered from the alert. A template can refer to `fields` and to
+    /// earlier templated fields.
     pub templated_fields: Vec<(Text, Arc<AlertTemplate>)>,
     pub tags: Vec<Text>,
-    /// The text that replaces `[` in names of fields, while `]` is removed. With `_`, the name
-    /// `proc.aname[2]` becomes `proc.aname_2`.
+    /// Replaces `[` in field names; `]` is removed. For example, `_` turns `proc.aname[2]` into
+    /// `proc.aname_2`.
     pub bracket_replacer: Option<String>,
 }
 
@@ -29,15 +29,15 @@ impl CustomData {
             && self.bracket_replacer.is_none()
     }
 
-    /// Returns why a templated field could not be added to an alert. Each warning is returned once.
+    /// Takes the next warning about a templated field that failed to render.
     pub(crate) fn take_warning(&self) -> Option<String> {
         self.templated_fields
             .iter()
             .find_map(|(_, template)| template.take_warning())
     }
 
-    /// Adds the fields and tags to the alert, and replaces fields of the same name. The fields and
-    /// tags of the alert stay sorted.
+    /// Adds the fields and tags to `alert`, overwriting fields with the same name. Keeps both lists
+    /// sorted.
     pub(super) fn add_to(&self, alert: &mut Alert) {
         for (name, value) in &self.fields {
             set(alert, name, value.clone());
@@ -66,7 +66,7 @@ impl CustomData {
 
 fn set(alert: &mut Alert, name: &Text, value: Text) {
     let value = FieldValue::Text(value);
-    match alert.fields.binary_search_by(|(known, _)| known.cmp(name)) {
+    match alert.fields.binary_search_by(|(key, _)| key.cmp(name)) {
         Ok(index) => alert.fields[index].1 = value,
         Err(index) => alert.fields.insert(index, (name.clone(), value)),
     }

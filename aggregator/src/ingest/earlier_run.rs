@@ -1,10 +1,10 @@
-//! Verifies the alerts that an agent has left over from an earlier run, if the cluster has more
-//! alerts of that run than the agent's disk.
+//! Verifies alerts left over from an earlier agent run when the cluster has more alerts from that
+//! run than the agent has on disk.
 //!
-//! Usually a power failure or a reverted disk has removed the last alerts, and the others are
-//! retransmissions. But a machine that is restored from a snapshot with its memory continues the
-//! same run a second time, as a clone. The alerts of a clone have the IDs of stored alerts, but are
-//! other alerts. The state keeps too little to tell these cases apart, so the history is asked.
+//! Usually, a power failure or disk rollback lost the newest alerts, and the rest are
+//! retransmissions. However, a machine restored from a memory snapshot resumes the same run as a
+//! clone, and its new alerts reuse the IDs of stored ones. The replicated state doesn't have enough
+//! detail to distinguish these cases, so we query the history.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Weak};
@@ -14,33 +14,34 @@ use parking_lot::Mutex;
 use tiercel_alert::{Text, Timestamp};
 use tiercel_history::{Lookup, Members, Replica};
 use tiercel_proto::{AlertId, Sequence};
-use tiercel_raft::{Admitted, Cluster, ProposeError};
+use tiercel_raft::{AdmitResult, Cluster, ProposeError};
 use tiercel_state::{Batch, BatchReply, Item, Numbering};
 use tokio::sync::OwnedMutexGuard;
 use tokio::time::{sleep, timeout};
 
-/// A member that cannot begin the lookup within this time asks the agent to try again.
+/// If the lookup can't start within this time, the agent must retry.
 const START_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The history must answer before the agent gives up the connection, after 20 s without an ack.
+/// The lookup must finish before the agent disconnects, which it does after 20 seconds without an
+/// ack.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(10);
 
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
-/// A batch with alerts of a run that has ended.
+/// A batch of alerts from a finished run.
 #[derive(Debug, Clone, Copy)]
 pub struct EarlierBatch {
-    /// The last sequence that the agent has of this run and lane.
+    /// The agent's last sequence number for this run and lane.
     final_sequence: Sequence,
-    /// The sequence of the last item of the batch.
+    /// The sequence number of the batch's last item.
     through: Sequence,
-    /// The ID and the time of the last alert up to `through`. If that alert is stored, then so are
-    /// the earlier ones: once two copies of a run differ, all their later alerts differ too.
+    /// The ID and timestamp of the last alert up to `through`. If this alert is stored, so are the
+    /// earlier ones, because two copies of a run never match again once they diverge.
     last_alert: Option<(AlertId, Timestamp)>,
 }
 
 impl EarlierBatch {
-    /// Returns `None` unless the agent has said where the run of the batch has ended.
+    /// Returns `None` unless the agent reported the run's final sequence number.
     pub fn new(batch: &Batch, final_sequence: Option<u64>) -> Option<Self> {
         let final_sequence = Sequence(final_sequence?);
         let Numbering::Spool {
@@ -69,7 +70,7 @@ impl EarlierBatch {
             if let Item::Alert(alert) = item {
                 last_alert = Some((id(next), Timestamp(alert.time_nanos)));
             }
-            next = next.plus(item.sequences());
+            next = next.plus(item.sequence_count());
         }
 
         Some(Self {
@@ -79,18 +80,19 @@ impl EarlierBatch {
         })
     }
 
-    /// Corrects the reply to the batch if the cluster has stored more sequences of the run than the
-    /// agent's disk has. The reply becomes an ack of this batch alone if the history has its
-    /// alerts, and otherwise a conflict. So in doubt, alerts are stored twice rather than lost.
-    /// Returns the answer of the history, if it was asked.
+    /// Adjusts the batch's reply if the cluster is further along in the run than the agent's disk.
+    /// If the history has the batch's alerts, the reply acks only this batch. Otherwise, the reply
+    /// is a conflict, since storing alerts twice is better than losing them. Returns the result of
+    /// the history lookup, if there was one.
     ///
-    /// `turn` is awaited only if the history is asked, and its output is kept until the answer.
+    /// `acquire_lock` is awaited only if a lookup is needed, and its guard is held until the lookup
+    /// finishes.
     pub async fn verify(
         self,
-        result: &mut Result<Admitted, ProposeError>,
+        result: &mut Result<AdmitResult, ProposeError>,
         cluster: &Cluster,
         history: Replica<impl Members>,
-        turn: impl Future,
+        acquire_lock: impl Future,
     ) -> Option<Lookup> {
         let admitted = result.as_mut().ok()?;
         let reply = admitted.replies.first_mut()?;
@@ -107,13 +109,13 @@ impl EarlierBatch {
         };
         let (id, time) = self.last_alert?;
 
-        // A follower gets the reply from the leader before it has applied the batch itself.
+        // A follower can receive the leader's reply before applying the batch locally.
         let log_index = admitted.log_index;
         let start = async {
             wait_until_applied(cluster, log_index).await;
-            turn.await
+            acquire_lock.await
         };
-        let Ok(_turn) = timeout(START_TIMEOUT, start).await else {
+        let Ok(_guard) = timeout(START_TIMEOUT, start).await else {
             *result = Err(ProposeError::Unknown);
             return None;
         };
@@ -133,28 +135,28 @@ async fn wait_until_applied(cluster: &Cluster, log_index: u64) {
     }
 }
 
-/// Lets the batches of each agent be verified one after the other. The history does one lookup at a
-/// time, so an agent with thousands of waiting lookups would make those of others time out. Activity
-/// takes turns in the same way.
+/// Per-agent locks that serialize batch verification and activity uploads. The history runs one
+/// lookup at a time, so an agent that queued thousands of lookups would cause other agents' lookups
+/// to time out.
 #[derive(Debug, Default)]
-pub(super) struct Turns(Mutex<HashMap<Text, Weak<tokio::sync::Mutex<()>>>>);
+pub(super) struct AgentLocks(Mutex<HashMap<Text, Weak<tokio::sync::Mutex<()>>>>);
 
-impl Turns {
-    /// Waits until the earlier turns of this agent have been dropped.
-    pub(super) async fn take(&self, agent: &Text) -> OwnedMutexGuard<()> {
-        self.queue_of(agent).lock_owned().await
+impl AgentLocks {
+    /// Waits for the agent's lock.
+    pub(super) async fn acquire(&self, agent: &Text) -> OwnedMutexGuard<()> {
+        self.mutex_for(agent).lock_owned().await
     }
 
-    fn queue_of(&self, agent: &Text) -> Arc<tokio::sync::Mutex<()>> {
-        let mut queues = self.0.lock();
-        if let Some(queue) = queues.get(agent).and_then(Weak::upgrade) {
-            return queue;
+    fn mutex_for(&self, agent: &Text) -> Arc<tokio::sync::Mutex<()>> {
+        let mut mutexes = self.0.lock();
+        if let Some(mutex) = mutexes.get(agent).and_then(Weak::upgrade) {
+            return mutex;
         }
 
-        let queue = Arc::default();
-        queues.retain(|_, queue| queue.strong_count() > 0);
-        queues.insert(agent.clone(), Arc::downgrade(&queue));
-        queue
+        let mutex = Arc::default();
+        mutexes.retain(|_, mutex| mutex.strong_count() > 0);
+        mutexes.insert(agent.clone(), Arc::downgrade(&mutex));
+        mutex
     }
 }
 
@@ -165,16 +167,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn agent_waits_only_for_its_own_turns() {
-        let turns = Turns::default();
-        let try_take = |agent: &str| turns.take(&agent.into()).now_or_never();
+    fn agents_do_not_block_each_other() {
+        let locks = AgentLocks::default();
+        let try_acquire = |agent: &str| locks.acquire(&agent.into()).now_or_never();
 
-        let first = try_take("intruder").unwrap();
-        assert!(try_take("intruder").is_none());
-        assert!(try_take("web-1").is_some());
+        let first = try_acquire("attacker").unwrap();
+        assert!(try_acquire("attacker").is_none());
+        assert!(try_acquire("web-1").is_some());
 
         drop(first);
-        assert!(try_take("intruder").is_some());
-        assert_eq!(turns.0.lock().len(), 1);
+        assert!(try_acquire("attacker").is_some());
+        assert_eq!(locks.0.lock().len(), 1);
     }
 }

@@ -1,4 +1,4 @@
-//! Heartbeats received by this node that the leader does not have yet.
+//! Buffers heartbeats until this member can forward them to the leader.
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
@@ -12,45 +12,45 @@ use tiercel_health::{Component, State};
 use tiercel_proto::v1;
 use tiercel_state::{AgentReport, HeartbeatReport, Presence};
 
-use super::certificate_use::CertificateUses;
+use super::certificate_use::SharedCertificateDetector;
 
-/// Limit for agents with a pending heartbeat. Beyond it heartbeats are dropped and counted; agents
-/// send the next one in ten seconds.
+/// The maximum number of agents with a pending heartbeat. Excess heartbeats are dropped and
+/// counted. Each agent sends a new one every 10 seconds.
 const HEARTBEATS_MAX: usize = 100_000;
 
-/// How long this node may be without a leader before it disconnects its agents, so that they
-/// connect to another member. It equals the ack timeout of agents, and is short enough that they
-/// reconnect before they are considered offline.
+/// How long this member can go without a leader before it disconnects its agents so that they fail
+/// over. This matches the agents' ack timeout, and is short enough for them to reconnect before
+/// they're considered offline.
 const CUT_OFF_AFTER: Duration = Duration::from_secs(20);
 
-/// Limits for texts and failed hooks in a report. Every member keeps the reports in memory.
+/// Limits on string length and failed hooks in a report, since every member keeps the reports in
+/// memory.
 const TEXT_BYTES_MAX: usize = 128;
 const MISSING_MAX: usize = 32;
 
-/// Limits for the components of an agent that are not ok.
+/// Limits on an agent's unhealthy components.
 const COMPONENTS_MAX: usize = 12;
 const REASON_BYTES_MAX: usize = 640;
 
-/// Limit for classes of dropped events. Agents have five.
+/// The maximum number of dropped event classes. Agents have five.
 const CLASSES_MAX: usize = 8;
 
-/// Limit for the addresses of a node. Agents report at most eight of each IP version.
+/// The maximum number of addresses per node. Agents report up to eight each for IPv4 and IPv6.
 const ADDRESSES_MAX: usize = 16;
 
-/// The states in a heartbeat of hooks that are needed and not attached.
+/// The states of hooks that are needed but not attached.
 const MISSING_STATES: [&str; 2] = ["failed", "unsupported"];
 
-/// The last heartbeat of each agent.
+/// The latest heartbeat from each agent.
 #[derive(Debug)]
 pub struct HeartbeatBuffer(Mutex<PendingHeartbeats>);
 
 #[derive(Debug)]
 struct PendingHeartbeats {
     heartbeats: BTreeMap<Text, LastHeartbeat>,
-    /// When this node last reached a leader.
-    reached_at: Instant,
+    last_leader_contact: Instant,
     dropped: Counter,
-    uses: CertificateUses,
+    shared_certificates: SharedCertificateDetector,
 }
 
 #[derive(Debug)]
@@ -63,26 +63,30 @@ struct LastHeartbeat {
 
 impl HeartbeatBuffer {
     pub(super) fn new(now: Instant) -> Self {
-        let uses = CertificateUses::default();
+        let shared_certificates = SharedCertificateDetector::default();
         Self(Mutex::new(PendingHeartbeats {
             heartbeats: BTreeMap::new(),
-            reached_at: now,
+            last_leader_contact: now,
             dropped: counter!(
-                description: "Heartbeats dropped by this node because too many waited for the leader.",
+                description: "Heartbeats dropped by this member because too many were waiting to be sent \
+                     to the leader.",
                 "tiercel_aggregator_ingest_heartbeats_dropped_total",
             ),
-            uses,
+            shared_certificates,
         }))
     }
 
-    /// Adds heartbeats. The latest one of each agent is kept.
+    /// Adds heartbeats, keeping only the latest from each agent.
     pub fn record(&self, heartbeats: Vec<HeartbeatReport>, now: Instant) {
         let mut pending = self.0.lock();
         for mut heartbeat in heartbeats {
             if let Some(address) = heartbeat.address {
-                pending
-                    .uses
-                    .check(&heartbeat.agent, address, &mut heartbeat.report, now);
+                pending.shared_certificates.check(
+                    &heartbeat.agent,
+                    address,
+                    &mut heartbeat.report,
+                    now,
+                );
             }
 
             let age = Duration::from_millis(heartbeat.ago_ms);
@@ -102,10 +106,10 @@ impl HeartbeatBuffer {
         std::iter::from_fn(|| pending.heartbeats.pop_first())
             .take(count_max)
             .map(|(agent, last)| {
-                let ago = now.saturating_duration_since(last.at).as_millis();
+                let age_ms = now.saturating_duration_since(last.at).as_millis();
                 HeartbeatReport {
                     agent,
-                    ago_ms: u64::try_from(ago).unwrap_or(u64::MAX),
+                    ago_ms: u64::try_from(age_ms).unwrap_or(u64::MAX),
                     report: last.report,
                     presence: last.presence,
                     address: last.address,
@@ -114,21 +118,21 @@ impl HeartbeatBuffer {
             .collect()
     }
 
-    /// Records that this node reached the leader, or is the leader.
+    /// Records that this member reached the leader or is the leader.
     pub fn reached_leader(&self, now: Instant) {
-        self.0.lock().reached_at = now;
+        self.0.lock().last_leader_contact = now;
     }
 
     /// Whether agents should connect to another member.
     pub(super) fn is_cut_off(&self, now: Instant) -> bool {
-        now.saturating_duration_since(self.0.lock().reached_at) >= CUT_OFF_AFTER
+        now.saturating_duration_since(self.0.lock().last_leader_contact) >= CUT_OFF_AFTER
     }
 }
 
 impl LastHeartbeat {
-    /// Returns whether this heartbeat replaces `other`. The later one wins, but the report of a
-    /// rejected certificate always loses to any other kind: a thief with a revoked certificate must
-    /// not displace the heartbeats of the agent with the same name.
+    /// Returns whether this heartbeat supersedes `other`. The newer one wins, except that a
+    /// certificate rejection always loses to a regular heartbeat. This keeps an attacker with a
+    /// revoked certificate from displacing the real agent's heartbeats.
     fn replaces(&self, other: &Self) -> bool {
         (!self.presence.is_rejected(), self.at) >= (!other.presence.is_rejected(), other.at)
     }
@@ -138,8 +142,8 @@ impl PendingHeartbeats {
     fn add(&mut self, agent: Text, heartbeat: LastHeartbeat) {
         let is_full = self.heartbeats.len() >= HEARTBEATS_MAX;
         match self.heartbeats.entry(agent) {
-            Entry::Occupied(mut known) if heartbeat.replaces(known.get()) => {
-                known.insert(heartbeat);
+            Entry::Occupied(mut existing) if heartbeat.replaces(existing.get()) => {
+                existing.insert(heartbeat);
             }
             Entry::Occupied(_) => {}
             Entry::Vacant(_) if is_full => self.dropped.increment(1),
@@ -150,30 +154,30 @@ impl PendingHeartbeats {
     }
 }
 
-/// Builds the report about an agent from the first message of its stream and its latest heartbeat.
-/// All texts and lists are cut to their limits.
+/// Builds an agent report from the stream's `Hello` and the latest heartbeat, truncating strings
+/// and lists to their limits.
 pub(super) fn report(hello: &v1::Hello, heartbeat: &v1::Heartbeat) -> AgentReport {
     // The capabilities list each BPF hook as `NAME=STATE`.
     let missing_hooks = heartbeat
         .capabilities
         .iter()
-        .filter_map(|word| word.split_once('='))
+        .filter_map(|capability| capability.split_once('='))
         .filter(|(_, state)| MISSING_STATES.contains(state))
         .map(|(name, _)| name);
 
     AgentReport {
-        version: short(&hello.agent_version),
-        kernel: short(&hello.kernel_release),
-        boot_id: short(&hello.boot_id),
-        rules_sha256: short(&heartbeat.rules_sha256),
-        rules_description_sha256: short(&heartbeat.rules_description_sha256),
-        bpf_programs_sha256: short(&heartbeat.bpf_programs_sha256),
-        missing: missing_hooks.take(MISSING_MAX).map(short).collect(),
+        version: truncate(&hello.agent_version),
+        kernel: truncate(&hello.kernel_release),
+        boot_id: truncate(&hello.boot_id),
+        rules_sha256: truncate(&heartbeat.rules_sha256),
+        rules_description_sha256: truncate(&heartbeat.rules_description_sha256),
+        bpf_programs_sha256: truncate(&heartbeat.bpf_programs_sha256),
+        missing: missing_hooks.take(MISSING_MAX).map(truncate).collect(),
         not_monitored: heartbeat
             .not_monitored
             .iter()
             .take(MISSING_MAX)
-            .map(|what| short(what))
+            .map(|name| truncate(name))
             .collect(),
         events: heartbeat.events_total,
         dropped: heartbeat.lost_total,
@@ -181,7 +185,7 @@ pub(super) fn report(hello: &v1::Hello, heartbeat: &v1::Heartbeat) -> AgentRepor
             .dropped_by_class
             .iter()
             .take(CLASSES_MAX)
-            .map(|row| (short(&row.class), row.dropped))
+            .map(|drops| (truncate(&drops.class), drops.dropped))
             .collect(),
         alerts: heartbeat.alerts_total,
         components: heartbeat
@@ -195,7 +199,7 @@ pub(super) fn report(hello: &v1::Hello, heartbeat: &v1::Heartbeat) -> AgentRepor
     }
 }
 
-/// Returns the valid addresses in a heartbeat, in the notation of `origin.address`.
+/// Returns a heartbeat's valid addresses, in the same format as `origin.address`.
 fn addresses(heartbeat: &v1::Heartbeat) -> Vec<Text> {
     heartbeat
         .addresses
@@ -209,7 +213,7 @@ fn addresses(heartbeat: &v1::Heartbeat) -> Vec<Text> {
 fn component(message: &v1::Component) -> Component {
     let reason = &message.reason;
     Component {
-        name: short(&message.name).to_string(),
+        name: truncate(&message.name).to_string(),
         state: if message.has_failed {
             State::Failed
         } else {
@@ -220,7 +224,7 @@ fn component(message: &v1::Component) -> Component {
     }
 }
 
-fn short(text: &str) -> Text {
+fn truncate(text: &str) -> Text {
     text[..text.floor_char_boundary(TEXT_BYTES_MAX)].into()
 }
 
@@ -261,7 +265,7 @@ mod tests {
     }
 
     #[test]
-    fn node_is_cut_off_after_a_while_without_leader() {
+    fn member_is_cut_off_without_leader_contact() {
         let start = Instant::now();
         let buffer = HeartbeatBuffer::new(start);
         assert!(!buffer.is_cut_off(start + CUT_OFF_AFTER / 2));
@@ -271,7 +275,7 @@ mod tests {
     }
 
     #[test]
-    fn report_contains_a_limited_number_of_valid_addresses() {
+    fn report_validates_and_limits_addresses() {
         let mut addresses = vec!["::ffff:10.0.0.5".to_owned(), "web-1".to_owned()];
         addresses.extend((0..100).map(|number| format!("10.1.0.{number}")));
         let heartbeat = v1::Heartbeat {

@@ -1,7 +1,8 @@
-//! A spool in memory for senders that do not repeat an alert, such as Falco.
+//! An in-memory spool for senders that never retry, such as Falco.
 //!
-//! Alerts wait until a quorum has stored them, whichever member leads. Like an agent, the member
-//! numbers them, so that an alert that is sent again after an unknown result is not counted twice.
+//! Alerts are held until a quorum has stored them, even across leader changes. The member assigns
+//! sequence numbers like an agent does, so retrying after an unknown outcome doesn't create
+//! duplicates.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,30 +19,29 @@ use tracing::debug;
 
 use super::submit::AlertSubmitter;
 
-/// Limit for pending requests; further requests are rejected. Each Falco sends one request at a
-/// time, so this many instances of Falco can wait for a leader.
+/// The maximum number of pending requests; any more are rejected. Falco sends one request at a
+/// time, so this is also how many Falco instances can wait for a leader.
 const REQUESTS_MAX: usize = 1024;
 
-/// Limit for pending alerts, in KiB. Further ones are rejected.
+/// The maximum total size of pending alerts; any more are rejected.
 const PENDING_KIB_MAX: usize = 64 << 10;
 
-/// A batch of this size takes no further requests, and a larger request is split. A batch is
-/// therefore at most twice this size, and fits into one proposal.
+/// A batch stops accepting requests at this size, and larger requests are split. A batch is
+/// therefore at most twice this size, which fits in one proposal.
 const BATCH_BYTES_MAX: usize = 256 << 10;
 
-/// How long a request is retried. An election takes seconds; the limit also covers the restart of
-/// most members. Falco has no timeout for the response, and keeps its next alerts in memory
-/// meanwhile.
+/// How long to retry a request. Elections take only seconds, but this also covers a restart of most
+/// members. Falco has no response timeout, and buffers new alerts in memory while it waits.
 const STORE_TIMEOUT: Duration = Duration::from_secs(300);
 
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Alerts in memory that a quorum has not stored yet.
+/// Holds alerts in memory until a quorum has stored them.
 #[derive(Debug, Clone)]
 pub struct MemorySpool {
     requests: mpsc::Sender<Request>,
-    /// One permit for each KiB that is still free.
-    room: Arc<Semaphore>,
+    /// One permit per KiB of free space.
+    free_space: Arc<Semaphore>,
 }
 
 /// Alerts that are stored in the same proposal.
@@ -51,14 +51,14 @@ struct Request {
     bytes: usize,
     expires_at: Instant,
     result: oneshot::Sender<Result<(), ProposeError>>,
-    _room: OwnedSemaphorePermit,
+    _permit: OwnedSemaphorePermit,
 }
 
 impl MemorySpool {
     /// Starts a spool that passes its alerts to `submitter`. Must be called inside a tokio runtime.
     pub fn start(submitter: AlertSubmitter) -> Self {
         let (sender, requests) = mpsc::channel(REQUESTS_MAX);
-        let owner = format!("http_input/{}", submitter.cluster.node()).into();
+        let owner = format!("http_input/{}", submitter.cluster.member_id()).into();
         let forwarder = Forwarder {
             submitter,
             owner,
@@ -68,39 +68,38 @@ impl MemorySpool {
         tokio::spawn(forwarder.run(requests));
         Self {
             requests: sender,
-            room: Arc::new(Semaphore::new(PENDING_KIB_MAX)),
+            free_space: Arc::new(Semaphore::new(PENDING_KIB_MAX)),
         }
     }
 
     /// Size of the pending alerts.
     pub fn pending_bytes(&self) -> usize {
-        (PENDING_KIB_MAX - self.room.available_permits()) << 10
+        (PENDING_KIB_MAX - self.free_space.available_permits()) << 10
     }
 
-    /// Enqueues alerts as one request, and returns the channel on which its result arrives.
+    /// Enqueues alerts as one request and returns a channel for the result.
     fn add(
         &self,
         alerts: Vec<StoredAlert>,
     ) -> Result<oneshot::Receiver<Result<(), ProposeError>>, ProposeError> {
-        // The request reserves its size in the spool, with one permit for each KiB.
         let bytes = alerts.iter().map(|alert| alert.body.len()).sum::<usize>();
         let kib = u32::try_from(bytes / 1024 + 1).unwrap_or(u32::MAX);
-        let room = self
-            .room
+        let permit = self
+            .free_space
             .clone()
             .try_acquire_many_owned(kib)
             .map_err(|_| ProposeError::Busy)?;
 
-        let (result, stored) = oneshot::channel();
+        let (result, result_rx) = oneshot::channel();
         let request = Request {
             alerts,
             bytes,
             expires_at: Instant::now() + STORE_TIMEOUT,
             result,
-            _room: room,
+            _permit: permit,
         };
         match self.requests.try_send(request) {
-            Ok(()) => Ok(stored),
+            Ok(()) => Ok(result_rx),
             Err(mpsc::error::TrySendError::Full(_)) => Err(ProposeError::Busy),
             Err(mpsc::error::TrySendError::Closed(_)) => Err(ProposeError::Stopping),
         }
@@ -114,8 +113,8 @@ impl StoreAlerts for MemorySpool {
             .map(|alerts| self.add(alerts))
             .collect();
         Box::pin(async move {
-            for stored in requests {
-                stored?.await.unwrap_or(Err(ProposeError::Stopping))?;
+            for result_rx in requests {
+                result_rx?.await.unwrap_or(Err(ProposeError::Stopping))?;
             }
             Ok(())
         })
@@ -139,7 +138,7 @@ fn split(alerts: Vec<StoredAlert>) -> Vec<Vec<StoredAlert>> {
     parts
 }
 
-/// Submits one batch at a time, until its result is known.
+/// Submits one batch at a time, retrying until the outcome is known.
 struct Forwarder {
     submitter: AlertSubmitter,
     owner: Text,
@@ -147,9 +146,8 @@ struct Forwarder {
     batch: Vec<Request>,
 }
 
-/// The generation and sequence of the next alert. Each start of the process uses another
-/// generation. The generation is random, because a counter would have to be stored on disk, and the
-/// clock may be reset by a restart.
+/// The generation and sequence number for the next alert. The generation changes on every restart.
+/// It's random because a counter would have to be persisted, and the clock can reset on reboot.
 struct Stream {
     generation: Generation,
     next: Sequence,
@@ -169,8 +167,8 @@ impl Forwarder {
         while let Some(request) = requests.recv().await {
             self.batch.push(request);
             while !self.batch.is_empty() {
-                // A batch may grow between retries, because the cluster skips the alerts at its
-                // start that it has already stored.
+                // It's safe to append to a batch between retries, because the cluster skips any
+                // prefix that it has already stored.
                 while self.batch_bytes() < BATCH_BYTES_MAX
                     && let Ok(request) = requests.try_recv()
                 {
@@ -193,15 +191,14 @@ impl Forwarder {
         self.batch.iter().map(|request| request.bytes).sum()
     }
 
-    /// Proposes the alerts of the current requests as one batch, and advances the sequence if the
-    /// cluster accepts the batch.
+    /// Proposes the current requests as one batch, and advances the sequence number on success.
     async fn submit(&mut self) -> Result<(), ProposeError> {
         let numbering = Numbering::Spool {
             node: self.owner.clone(),
-            // This member numbers its alerts as an agent does, under a spool ID of its own.
-            spool: member_spool(self.submitter.cluster.node()),
+            // Each member has its own spool ID.
+            spool: member_spool(self.submitter.cluster.member_id()),
             generation: self.stream.generation,
-            // The sender waits for the response, so its alerts are proposed at once.
+            // The sender is waiting for a response, so propose its alerts immediately.
             lane: Lane::Critical,
             first: self.stream.next,
             previous_time_nanos: None,
@@ -219,9 +216,8 @@ impl Forwarder {
                 self.stream.next = through.plus(1);
                 Ok(())
             }
-            // The cluster has stored nothing, usually because it has expired this inactive
-            // generation, or because this machine was reverted to a snapshot with its memory. The
-            // retry starts a new generation.
+            // Nothing was stored, usually because the cluster expired this idle generation or this
+            // machine was restored from a memory snapshot. Retry with a new generation.
             Some(
                 BatchReply::Unverified { .. }
                 | BatchReply::Gap { .. }
@@ -235,8 +231,8 @@ impl Forwarder {
         }
     }
 
-    /// Fails requests that have waited too long. They may still be committed, so their sequences
-    /// are not used again.
+    /// Fails requests that have timed out. They may still be committed, so their sequence numbers
+    /// can't be reused.
     fn expire(&mut self, error: &ProposeError) {
         let now = Instant::now();
         let expired: Vec<_> = self

@@ -1,4 +1,4 @@
-//! Ingest metrics. Unlike the replicated counters, they start at zero with each process.
+//! Ingest metrics. Unlike the replicated counters, these reset on restart.
 
 use metrics::{Counter, Gauge, counter, gauge};
 
@@ -30,11 +30,12 @@ impl IngestMetrics {
                 "tiercel_aggregator_ingest_batches_total",
             ),
             proposals: counter!(
-                description: "Proposals of this member. Each contains one or more batches and needs one fsync.",
+                description: "Proposals submitted by this member. Each contains one or more batches and \
+                     requires one fsync.",
                 "tiercel_aggregator_ingest_proposals_total",
             ),
             proposed_items: counter!(
-                description: "Items in the proposals of this member.",
+                description: "Items proposed by this member.",
                 "tiercel_aggregator_ingest_proposed_items_total",
             ),
             acked: counter!(
@@ -42,14 +43,15 @@ impl IngestMetrics {
                 "tiercel_aggregator_ingest_batches_acked_total",
             ),
             unconfirmed: counter!(
-                description: "Batches of an earlier run of an agent that the history of this member could not confirm. Their alerts may be stored twice.",
+                description: "Batches from an earlier agent run that could not be verified against this \
+                     member's history. Their alerts may be stored twice.",
                 "tiercel_aggregator_ingest_batches_unconfirmed_total",
             ),
             deferred_busy: deferred("busy"),
             deferred_unknown_outcome: deferred("unknown_outcome"),
             deferred_other: deferred("other"),
             pending_bytes: gauge!(
-                description: "Size of the alerts that wait for a proposal on this member.",
+                description: "Size of the alerts waiting to be proposed by this member.",
                 "tiercel_aggregator_ingest_pending_bytes",
             ),
         }

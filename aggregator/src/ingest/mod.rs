@@ -1,5 +1,5 @@
-//! Ingestion of alerts: authenticates agents, parses their batches, proposes many batches together
-//! and returns acks.
+//! Alert ingestion: authenticates agents, parses their batches, combines the batches into
+//! proposals, and returns acks.
 
 mod activity;
 mod actor;

@@ -17,11 +17,10 @@ use tiercel_tls::is_same_host;
 
 use super::custom::CustomData;
 
-/// Limit for the reason of an invalid item, which may quote data of the agent.
+/// The maximum length of an invalid item's reason, which may quote data from the agent.
 const REASON_BYTES_MAX: usize = 256;
 
-/// Skip reasons that agents use. They become keys of replicated counters, so only known ones are
-/// permitted.
+/// The allowed skip reasons. The set is fixed because reasons become keys in replicated counters.
 const SKIP_REASONS: [&str; 5] = [
     "over_quota",
     "disk_failed",
@@ -29,20 +28,21 @@ const SKIP_REASONS: [&str; 5] = [
     "acked_by_previous_cluster",
     "acked_under_previous_id",
 ];
-/// The skip reason that is stored instead of an unknown one.
+/// The replacement for unknown skip reasons.
 const OTHER_REASON: &str = "other";
 
-/// Limit for items of a batch.
+/// The maximum number of items per batch.
 const ITEMS_MAX: usize = 20_000;
 
-/// Limit for alerts in one skipped range; a larger number is invalid.
+/// The maximum number of alerts in a valid skipped range.
 const SKIP_MAX: u64 = 1 << 40;
 
-/// Limit for the first sequence, so that sums cannot overflow even if every item is a skipped range
-/// of maximum size.
+/// The highest allowed first sequence number. Prevents overflow even if every item is a
+/// maximum-size skipped range.
 const SEQUENCE_MAX: u64 = 1 << 62;
 
-/// Output field with the host name that an agent reported, if it is not the name of the agent.
+/// The output field that preserves an agent's reported hostname if it differs from the agent's
+/// name.
 const REPORTED_HOSTNAME: &str = "tiercel.reported_hostname";
 
 /// Converts received messages to batches for the log.
@@ -54,19 +54,20 @@ pub struct Parser {
 }
 
 impl Parser {
-    /// Creates a parser that uses the routes of the current configuration.
+    /// Creates a parser that routes alerts using the current configuration.
     pub fn new(config: impl Into<CurrentConfig>) -> Self {
         Self {
             config: config.into(),
             custom: Arc::default(),
             replaced_hostnames: counter!(
-                description: "Alerts received by this node whose host name was replaced by the name of their agent.",
+                description: "Alerts received by this member whose hostname was replaced with the agent's \
+                     name.",
                 "tiercel_aggregator_ingest_replaced_hostnames_total",
             ),
         }
     }
 
-    /// Adds these fields and tags to each alert, before it is routed.
+    /// Adds custom fields and tags to each alert before routing.
     pub fn with_custom_data(self, custom: CustomData) -> Self {
         Self {
             custom: Arc::new(custom),
@@ -82,9 +83,10 @@ impl Parser {
         &self.config
     }
 
-    /// Converts a batch of the agent with this certificate name. Invalid items keep their sequence,
-    /// so that the lane does not get stuck. A batch without a valid position is rejected.
-    pub fn batch(&self, node: &Text, message: v1::Batch) -> Result<Batch, WireError> {
+    /// Converts a batch from `agent`, which is the name in the sender's certificate. Invalid items
+    /// still consume a sequence number so that the lane doesn't get stuck. Rejects the batch if its
+    /// position is invalid.
+    pub fn batch(&self, agent: &Text, message: v1::Batch) -> Result<Batch, WireError> {
         let spool =
             SpoolId::from_slice(&message.spool_id).map_err(|error| rejected(error.to_string()))?;
         if is_reserved(spool) {
@@ -108,7 +110,7 @@ impl Parser {
         }
 
         let numbering = Numbering::Spool {
-            node: node.clone(),
+            node: agent.clone(),
             spool,
             generation: Generation(message.generation),
             lane,
@@ -117,7 +119,7 @@ impl Parser {
         };
         let sender = Sender {
             kind: SenderKind::Agent,
-            name: node.clone(),
+            name: agent.clone(),
         };
         let config = self.config.get();
         let items = message
@@ -130,21 +132,22 @@ impl Parser {
 
     /// Converts an alert to its stored form.
     pub fn validate(&self, alert: &Alert, sender: Sender) -> Result<StoredAlert, ConvertError> {
-        self.stored(alert.into(), sender, &self.config.get())
+        self.to_stored(alert.into(), sender, &self.config.get())
     }
 
     fn item(&self, item: v1::Item, sender: &Sender, config: &SharedConfig) -> Item {
         match item.kind {
             Some(v1::item::Kind::Alert(mut message)) => {
-                // This is the only place where a record enters the cluster. If it is invalid, its
-                // alert is triaged like any other, so that the action doesn't go unnoticed.
+                // This is the only place where response records enter the cluster. If a record is
+                // invalid, its alert is triaged like any other so that the action doesn't go
+                // unnoticed.
                 let response = message
                     .response
                     .take()
                     .and_then(|record| Record::try_from(*record).ok())
                     .map(Box::new);
 
-                match self.stored(message, sender.clone(), config) {
+                match self.to_stored(message, sender.clone(), config) {
                     Ok(alert) => Item::Alert(StoredAlert { response, ..alert }),
                     Err(error) => invalid(&error.to_string()),
                 }
@@ -162,14 +165,14 @@ impl Parser {
         }
     }
 
-    fn stored(
+    fn to_stored(
         &self,
         mut message: v1::Alert,
         sender: Sender,
         config: &SharedConfig,
     ) -> Result<StoredAlert, ConvertError> {
         if sender.kind == SenderKind::Agent && !config.honor_hostnames.contains(&sender.name) {
-            self.check_hostname(&mut message, &sender.name);
+            self.enforce_hostname(&mut message, &sender.name);
         }
         if !self.custom.is_empty() {
             message.truncate();
@@ -181,11 +184,11 @@ impl Parser {
         config.router.route(message, sender, wall_clock())
     }
 
-    /// Replaces the host name by the name in the certificate of the agent, which may not report
-    /// alerts of other nodes. The reported name is kept in a field.
+    /// Replaces the hostname with the name in the agent's certificate, so that an agent can't
+    /// report alerts for other nodes. The original hostname is preserved in a field.
     ///
-    /// Not even the domain may differ: the agent `web-1.evil` must not speak for `web-1`.
-    fn check_hostname(&self, message: &mut v1::Alert, agent: &Text) {
+    /// The domain must match too: `web-1.evil` must not be able to impersonate `web-1`.
+    fn enforce_hostname(&self, message: &mut v1::Alert, agent: &Text) {
         if message.hostname == **agent {
             return;
         }
@@ -198,8 +201,7 @@ impl Parser {
                 name: REPORTED_HOSTNAME.to_owned(),
                 value,
             };
-            // Of two fields with the same name the first is kept, so the agent cannot forge this
-            // one.
+            // The first of any duplicate fields wins, so the agent can't forge this one.
             message.fields.insert(0, field);
         }
     }
@@ -211,10 +213,10 @@ fn invalid(reason: &str) -> Item {
     }
 }
 
-fn skip_reason(word: &str) -> &'static str {
+fn skip_reason(reason: &str) -> &'static str {
     SKIP_REASONS
         .into_iter()
-        .find(|known| *known == word)
+        .find(|known| *known == reason)
         .unwrap_or(OTHER_REASON)
 }
 
@@ -243,7 +245,7 @@ mod tests {
             };
             let stored = parser.item(item, &testing::agent("web-1"), &parser.config.get());
             let Item::Alert(stored) = stored else {
-                panic!("alert is lost")
+                panic!("expected an alert")
             };
             assert_eq!(stored.decode().unwrap(), *expected);
         };
@@ -258,10 +260,8 @@ mod tests {
         check(&alert, &Alert::try_from(truncated).unwrap());
     }
 
-    /// `validate` converts an alert to its stored form. The same alert, which has one process, is
-    /// converted without custom fields (`plain`) and with one (`stored`).
     #[test]
-    fn custom_fields_are_added_to_the_alerts_of_agents() {
+    fn adds_custom_fields_to_agent_alerts() {
         let custom = CustomData {
             fields: vec![("cluster".into(), "prod".into())],
             ..CustomData::default()
@@ -288,7 +288,7 @@ mod tests {
             Some(&FieldValue::Text("prod".into()))
         );
 
-        // Adding the fields must not lose the processes of the alert.
+        // Adding the fields must preserve the alert's processes.
         assert!(!plain.processes.is_empty() && stored.processes == plain.processes);
     }
 
@@ -308,7 +308,7 @@ mod tests {
     }
 
     #[test]
-    fn agent_reports_only_alerts_of_its_own_node() {
+    fn agent_cannot_spoof_hostname() {
         let recorder = build_recorder();
         let _guard = metrics::set_default_local_recorder(&recorder);
         let replaced = || {
@@ -322,11 +322,9 @@ mod tests {
             ..route.into()
         });
 
-        // Converts an alert of `sender` with the host name `reported`, and expects that it is
-        // stored with `hostname`. The sender also forges the field `REPORTED_HOSTNAME`. If the host
-        // name changes, the field must hold the reported name instead. If it `is_replaced` by that
-        // of another host, that is counted.
-        let check = |sender: Sender, reported: &str, hostname: &str, is_replaced: bool| {
+        // The sender also forges `REPORTED_HOSTNAME`. If the hostname changes, the reported name
+        // must override the forged value.
+        let check = |sender: Sender, reported: &str, hostname: &str, is_counted: bool| {
             let before = replaced();
             let mut alert = Alert::from_falco_json(&testing::falco_json(1, reported)).unwrap();
             alert
@@ -341,10 +339,10 @@ mod tests {
                 alert.field(REPORTED_HOSTNAME),
                 Some(&FieldValue::Text(field.into()))
             );
-            assert_eq!(replaced() - before, u64::from(is_replaced));
+            assert_eq!(replaced() - before, u64::from(is_counted));
         };
 
-        // The name of another host is replaced with the name of the agent.
+        // Another host's name is replaced with the agent's name.
         for reported in [
             "db-1",
             "web-10",
@@ -356,8 +354,8 @@ mod tests {
             check(testing::agent("web-1"), reported, "web-1", true);
         }
 
-        // Another spelling of the agent's own name is no forgery, but is not stored either: it can
-        // be the exact name of another node.
+        // A variant of the agent's own name doesn't count as spoofing. It's still replaced, because
+        // it could be another node's exact name.
         for reported in ["web-1", "WEB-1", "web-1.example.org"] {
             check(testing::agent("web-1"), reported, "web-1", false);
         }
@@ -368,7 +366,7 @@ mod tests {
             false,
         );
 
-        // Another domain means another host.
+        // A different domain means a different host.
         check(
             testing::agent("web-1.example.org"),
             "web-1.example.com",
@@ -376,10 +374,10 @@ mod tests {
             true,
         );
 
-        // An alert without a host name gets the name of the agent.
+        // A missing hostname defaults to the agent's name.
         check(testing::agent("web-1"), "", "web-1", false);
 
-        // Agents in `honor_hostnames` and senders that are not agents may name any host.
+        // Agents in `honor_hostnames` and non-agent senders can report any hostname.
         check(testing::agent("kubernetes"), "node-7", "node-7", false);
         check(
             Sender {
@@ -396,10 +394,10 @@ mod tests {
     #[test]
     fn unknown_skip_reasons_are_replaced() {
         let parser = Parser::new(Route::root("hook".into(), Vec::new()));
-        let check = |written: &str, expected: &str| {
+        let check = |reported: &str, expected: &str| {
             let skip = v1::SkippedRange {
                 count: 3,
-                reason: written.to_owned(),
+                reason: reported.to_owned(),
                 ..v1::SkippedRange::default()
             };
             let item = v1::Item {
@@ -420,7 +418,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_valid_attachment_makes_an_alert_a_response_record() {
+    fn response_record_requires_valid_attachment() {
         use tiercel_proto::response::{Action, Requester};
 
         let rule = "Miner".to_owned();
@@ -461,7 +459,7 @@ mod tests {
     }
 
     #[test]
-    fn long_reasons_are_truncated_between_characters() {
+    fn truncates_long_reasons_at_char_boundary() {
         assert_eq!(
             invalid(&"é".repeat(300)),
             Item::Invalid {
@@ -474,7 +472,7 @@ mod tests {
     fn reserved_spool_id_is_rejected() {
         let parser = Parser::new(Route::root("hook".into(), Vec::new()));
 
-        // Parses a valid batch whose spool ID repeats this byte. The ID of all zeros is reserved.
+        // The all-zero spool ID is reserved.
         let parse = |byte: u8| {
             let items = vec![v1::Item {
                 kind: Some(v1::item::Kind::SkippedRange(v1::SkippedRange {

@@ -1,7 +1,7 @@
-//! Proposes collected submissions and returns each one its part of the result.
+//! Proposes a group of submissions and distributes the results to their callers.
 
 use tiercel_aggregator_config::CurrentConfig;
-use tiercel_raft::{Admitted, Cluster, Leadership, ProposeError};
+use tiercel_raft::{AdmitResult, Cluster, Leadership, ProposeError};
 use tiercel_state::{Admission, Batch, BatchReply, Command, Reply};
 use tokio::sync::oneshot;
 
@@ -10,13 +10,12 @@ use super::batcher::Submission;
 /// Where to send the result of a submission.
 #[derive(Debug)]
 pub(super) struct ReplyHandle {
-    pub(super) answer: oneshot::Sender<Result<Admitted, ProposeError>>,
-    /// Whether another member forwarded the batches to this node as the leader. They are not
-    /// forwarded a second time.
+    pub(super) sender: oneshot::Sender<Result<AdmitResult, ProposeError>>,
+    /// Whether another member forwarded the batches here. Batches are forwarded at most once.
     pub(super) forwarded: bool,
 }
 
-/// Proposes submissions on this node, or forwards them to the leader.
+/// Proposes submissions locally or forwards them to the leader.
 #[derive(Clone)]
 pub(super) struct Proposer {
     pub(super) cluster: Cluster,
@@ -24,37 +23,38 @@ pub(super) struct Proposer {
 }
 
 impl Proposer {
-    pub(super) fn leads(&self) -> bool {
-        matches!(*self.cluster.leadership().borrow(), Leadership::Here { .. })
+    pub(super) fn is_leader(&self) -> bool {
+        matches!(
+            *self.cluster.leadership().borrow(),
+            Leadership::Local { .. }
+        )
     }
 
     /// Proposes the submissions together and replies to each. The first poll submits the proposal,
     /// so proposals keep their order.
-    pub(super) async fn propose(self, mut taken: Vec<Submission<ReplyHandle>>) {
-        let forward_to = match self.cluster.leads() {
+    pub(super) async fn propose(self, mut submissions: Vec<Submission<ReplyHandle>>) {
+        let forward_to = match self.cluster.ensure_leader() {
             Ok(_) => None,
             Err(ProposeError::NotLeader {
                 leader: Some(leader),
             }) => {
-                // Batches that another member has forwarded are not forwarded a second time.
-                // `reply_with_error` answers the selected submissions, and removes them from
-                // `taken`.
+                // Don't forward batches that were already forwarded once.
                 let error = ProposeError::NotLeader {
                     leader: Some(leader.clone()),
                 };
-                reply_with_error(&mut taken, |handle| handle.forwarded, &error);
+                reply_with_error(&mut submissions, |handle| handle.forwarded, &error);
                 Some(leader)
             }
-            Err(error) => return reply_with_error(&mut taken, |_| true, &error),
+            Err(error) => return reply_with_error(&mut submissions, |_| true, &error),
         };
-        if taken.is_empty() {
+        if submissions.is_empty() {
             return;
         }
 
-        // Each submitter gets its reply through a handle, with one result for each of its batches.
+        // Track each submission's batch count so that the results can be split up again.
         let mut batches = Vec::new();
         let mut handles = Vec::new();
-        for submission in taken {
+        for submission in submissions {
             handles.push((submission.handle, submission.batches.len()));
             batches.extend(submission.batches);
         }
@@ -63,10 +63,10 @@ impl Proposer {
             None => self.admit(batches).await,
             Some(leader) => self.cluster.forward_batches(leader, batches).await,
         };
-        answer(handles, result);
+        send_replies(handles, result);
     }
 
-    async fn admit(&self, batches: Vec<Batch>) -> Result<Admitted, ProposeError> {
+    async fn admit(&self, batches: Vec<Batch>) -> Result<AdmitResult, ProposeError> {
         let policy = self.config.get().policy;
         let command = Command::Admit(Admission {
             received_at: self.cluster.now(),
@@ -74,8 +74,8 @@ impl Proposer {
             batches,
         });
         match self.cluster.propose(command).await? {
-            (log_index, Reply::Admitted(replies)) => Ok(Admitted { log_index, replies }),
-            // An admission always has this reply. Any other reply belongs to another entry.
+            (log_index, Reply::Admitted(replies)) => Ok(AdmitResult { log_index, replies }),
+            // Admissions always return `Admitted`, so any other reply belongs to a different entry.
             (
                 _,
                 Reply::Claimed(_)
@@ -87,35 +87,35 @@ impl Proposer {
     }
 }
 
-/// Replies to selected submissions with an error and removes them.
+/// Removes the submissions that match `predicate` and fails them with `error`.
 fn reply_with_error(
-    taken: &mut Vec<Submission<ReplyHandle>>,
-    which: impl Fn(&ReplyHandle) -> bool,
+    submissions: &mut Vec<Submission<ReplyHandle>>,
+    predicate: impl Fn(&ReplyHandle) -> bool,
     error: &ProposeError,
 ) {
-    for submission in taken.extract_if(.., |submission| which(&submission.handle)) {
-        drop(submission.handle.answer.send(Err(error.clone())));
+    for submission in submissions.extract_if(.., |submission| predicate(&submission.handle)) {
+        drop(submission.handle.sender.send(Err(error.clone())));
     }
 }
 
-/// Sends each submission its part of the result. Each handle comes with its number of batches. If a
-/// caller has disconnected, the reply is dropped, and the caller sends its alerts again.
-fn answer(handles: Vec<(ReplyHandle, usize)>, result: Result<Admitted, ProposeError>) {
+/// Splits the result among the handles according to their batch counts. If a caller has
+/// disconnected, its reply is dropped and it will resend its alerts.
+fn send_replies(handles: Vec<(ReplyHandle, usize)>, result: Result<AdmitResult, ProposeError>) {
     match result {
         Ok(admitted) => {
             let mut replies = admitted.replies.into_iter();
             for (handle, count) in handles {
                 let replies: Vec<BatchReply> = replies.by_ref().take(count).collect();
-                let admitted = Admitted {
+                let admitted = AdmitResult {
                     log_index: admitted.log_index,
                     replies,
                 };
-                drop(handle.answer.send(Ok(admitted)));
+                drop(handle.sender.send(Ok(admitted)));
             }
         }
         Err(error) => {
             for (handle, _) in handles {
-                drop(handle.answer.send(Err(error.clone())));
+                drop(handle.sender.send(Err(error.clone())));
             }
         }
     }

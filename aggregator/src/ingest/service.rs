@@ -9,7 +9,7 @@ use std::time::Duration;
 use futures::Stream;
 use tiercel_api::{AgentCa, IssueError, IssueTimes};
 use tiercel_history::Replica;
-use tiercel_http_server::{ConnectionEnd, Limits, Protocol, Server};
+use tiercel_http_server::{CloseWatcher, Limits, Protocol, Server};
 use tiercel_proto::v1;
 use tiercel_proto::v1::ingest_server::{Ingest, IngestServer};
 use tiercel_tls::{Credentials, PENDING_MAX, Role, ServerTls, peer};
@@ -26,34 +26,34 @@ use super::session::Session;
 use super::submit::AlertSubmitter;
 use crate::history::Peers;
 
-/// Limit for messages of agents: a batch has at most 512 KiB plus one alert of 256 KiB, and the
-/// rest is for its skipped ranges.
+/// The maximum size of a message from an agent. A batch holds up to 512 KiB plus one 256 KiB alert;
+/// the rest is headroom for skipped ranges.
 const MESSAGE_BYTES_MAX: usize = 2 << 20;
 
-/// Limit for responses of a stream that wait for the network.
-const RESPONSES_WAITING_MAX: usize = 64;
+/// The maximum number of unsent responses per stream.
+const QUEUED_RESPONSES_MAX: usize = 64;
 
 const LIMITS: Limits = Limits {
     protocol: Protocol::Grpc {
         keep_alive_interval: Duration::from_secs(15),
     },
     anonymous_connections_max: PENDING_MAX,
-    // Up to 64 agents can share a certificate, and each may have left a connection behind.
+    // Up to 64 agents can share a certificate, and each may have a stale connection.
     connections_per_certificate_max: 128,
-    // An agent has one stream for its alerts, and sometimes renews its certificate.
+    // An agent uses one stream for alerts, and occasionally another to renew its certificate.
     streams_max: 4,
     headers_bytes_max: 8 << 10,
-    // A full batch takes this long at 35 kbit/s.
+    // Long enough to transfer a full batch at 35 kbit/s.
     body_timeout: Duration::from_mins(2),
-    // The idle streams of 10,000 agents take a third of this. The rest is for batches in transit.
+    // Idle streams from 10,000 agents use a third of this. The rest is for batches in transit.
     buffered_bytes_max: 512 << 20,
 };
 
-/// Serves agents on this listener until `stop` is cancelled. The task ends when all streams have
-/// received their last responses.
+/// Serves agents on `listener` until `stop` is canceled. The task exits once every stream has
+/// received its final responses.
 ///
 /// # Errors
-/// If the socket cannot be registered with the current tokio runtime.
+/// Returns an error if the socket can't be registered with the current tokio runtime.
 pub fn serve(
     submitter: AlertSubmitter,
     history: Replica<Peers>,
@@ -71,12 +71,12 @@ pub fn serve(
     .max_decoding_message_size(MESSAGE_BYTES_MAX);
     let router = Routes::new(service).into_axum_router();
 
-    // Both methods of the service check the expiration, with `Rejection::of`.
-    let tls = ServerTls::new(credentials, &[Role::Agent]).accepting_expired();
-    let serving = Server::new("listen.ingest", LIMITS, router, credentials.rejections())
+    // Both RPCs check for expiration themselves, using `Rejection::for_peer`.
+    let tls = ServerTls::new(credentials, &[Role::Agent]).allow_expired();
+    let server = Server::new("listen.ingest", LIMITS, router, credentials.rejections())
         .with_tls(tls.grpc_config())
         .serve(listener.into(), stop)?;
-    Ok(tokio::spawn(serving))
+    Ok(tokio::spawn(server))
 }
 
 struct Service {
@@ -97,14 +97,14 @@ impl Ingest for Service {
         // Agents are identified by their certificate, never by a name in a message.
         let agent = peer(&request)?.clone();
         let ca = self.agent_ca.as_deref();
-        if let Some(rejection) = Rejection::of(&self.submitter.cluster, &agent, ca) {
+        if let Some(rejection) = Rejection::for_peer(&self.submitter.cluster, &agent, ca) {
             return Err(rejection.report(&self.submitter, &agent));
         }
 
-        let end = request.extensions().get::<ConnectionEnd>().cloned();
-        let (sender, responses) = mpsc::channel(RESPONSES_WAITING_MAX);
+        let close_watcher = request.extensions().get::<CloseWatcher>().cloned();
+        let (sender, responses) = mpsc::channel(QUEUED_RESPONSES_MAX);
         let session = Session::new(self.submitter.clone(), self.history.clone(), agent, sender);
-        tokio::spawn(session.run(request.into_inner(), end, self.stop.clone()));
+        tokio::spawn(session.run(request.into_inner(), close_watcher, self.stop.clone()));
         Ok(Response::new(Box::pin(ReceiverStream::new(responses))))
     }
 
@@ -119,24 +119,23 @@ impl Ingest for Service {
             .ok_or_else(|| Status::unimplemented("`agent_ca` is not configured"))?;
 
         let cluster = &self.submitter.cluster;
-        // Catch up first: a member that has missed a revocation would give a thief a new
-        // certificate, which the revocation does not cover.
+        // Catch up first. A member that missed a revocation could issue an attacker a new
+        // certificate that the revocation doesn't cover.
         cluster
             .catch_up()
             .await
             .map_err(|error| Status::unavailable(error.to_string()))?;
 
-        // Read the time of the last revocation before checking the certificate. In the other order,
-        // a revocation between the two steps would pass the check, and the new certificate would be
-        // dated after it.
+        // Read the last revocation time before checking the certificate. Otherwise, a revocation
+        // could land between the two steps, and the new certificate would postdate it.
         let times = IssueTimes {
-            barred_at: cluster.read(|state| IssueTimes::barred_at(state, &agent)),
+            invalidated_at: cluster.read(|state| IssueTimes::invalidated_at(state, &agent)),
             cluster: cluster.now(),
             wall: cluster.wall_time(),
         };
-        match Rejection::of(cluster, peer(&request)?, Some(ca)) {
+        match Rejection::for_peer(cluster, peer(&request)?, Some(ca)) {
             None | Some(Rejection::Expired(_)) => {}
-            Some(rejection @ (Rejection::Revoked | Rejection::Lapsed(..))) => {
+            Some(rejection @ (Rejection::Revoked | Rejection::Unrenewable(..))) => {
                 return Err(rejection.into());
             }
         }

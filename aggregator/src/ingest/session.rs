@@ -1,4 +1,5 @@
-//! The stream of one agent: batches are submitted as they arrive and answered in the same order.
+//! A single agent's stream. Batches are submitted as they arrive, and responses are sent in the
+//! same order.
 
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
@@ -8,11 +9,11 @@ use futures::future::{BoxFuture, OptionFuture};
 use futures::stream::{FuturesOrdered, StreamExt as _};
 use tiercel_alert::Text;
 use tiercel_history::{Lookup, Replica};
-use tiercel_http_server::ConnectionEnd;
+use tiercel_http_server::CloseWatcher;
 use tiercel_proto::envelope::{Generation, Sequence, SpoolId};
 use tiercel_proto::error::Chain;
 use tiercel_proto::v1;
-use tiercel_raft::{Admitted, ProposeError};
+use tiercel_raft::{AdmitResult, ProposeError};
 use tiercel_state::{AgentReport, BatchReply, HeartbeatReport, Presence, State};
 use tiercel_tls::Peer;
 use tokio::sync::{mpsc, watch};
@@ -29,32 +30,31 @@ use super::{EarlierBatch, activity, heartbeats, rules, suspension};
 use crate::history::Peers;
 use crate::requests::Registration;
 
-/// Limit for batches of one agent that wait for their response. Beyond it the stream is not read,
-/// which slows the agent down.
-const UNANSWERED_BATCHES_MAX: usize = 32;
+/// The maximum number of in-flight batches per agent. At this limit, we stop reading the stream to
+/// apply backpressure.
+const IN_FLIGHT_BATCHES_MAX: usize = 32;
 
-/// The following constants say how long an agent waits before it resends a deferred batch,
-/// depending on why the batch was deferred.
-const AFTER_ELECTION: Duration = Duration::from_millis(100);
-const AFTER_UNAVAILABLE: Duration = Duration::from_millis(500);
-const AFTER_BUSY: Duration = Duration::from_millis(200);
-const AFTER_UNKNOWN: Duration = Duration::from_millis(100);
-const AFTER_FULL: Duration = Duration::from_secs(30);
-const AT_ONCE: Duration = Duration::ZERO;
+/// How long an agent waits before resending a deferred batch, by cause.
+const ELECTION_RETRY_DELAY: Duration = Duration::from_millis(100);
+const UNAVAILABLE_RETRY_DELAY: Duration = Duration::from_millis(500);
+const BUSY_RETRY_DELAY: Duration = Duration::from_millis(200);
+const UNKNOWN_RETRY_DELAY: Duration = Duration::from_millis(100);
+const FULL_RETRY_DELAY: Duration = Duration::from_secs(30);
+const NO_DELAY: Duration = Duration::ZERO;
 
-/// The stream of an agent that reads no responses ends after this time. Meanwhile its revocation is not
-/// noticed.
+/// How long an agent can go without reading responses before its stream is closed. Revocations
+/// aren't checked while a send is blocked.
 const SEND_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// How long to wait for the end of the connection after its stream has ended. The wait can be
-/// short, because a connection that has failed ends together with its streams.
-const CONNECTION_END_TIMEOUT: Duration = Duration::from_secs(1);
+/// How long to wait for the connection to close after its stream does. This can be short, because a
+/// failed connection closes at the same time as its streams.
+const CONNECTION_CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The following constants say why an agent must send alerts under new IDs. Both programs log them.
-const OTHER_ALERTS: &str = "the IDs of the batch belong to other alerts; \
-    the machine was probably reverted, cloned or renamed";
-const UNCONFIRMED: &str = "the history cannot tell whether alerts of an earlier run are stored, \
-    because it has a gap, cannot be read or is too slow; they may be stored twice";
+/// Reasons for making an agent resend alerts under new IDs. Both sides log them.
+const ID_CONFLICT: &str = "the batch's IDs are already used by other alerts; the machine was probably reverted, cloned \
+     or renamed";
+const UNCONFIRMED: &str = "cannot verify alerts from an earlier run because the history is incomplete, unreadable or \
+     too slow; they may be stored twice";
 
 type Response = Result<v1::ForwardResponse, Status>;
 type Requests = Streaming<v1::ForwardRequest>;
@@ -66,29 +66,28 @@ pub(super) struct Session {
     peer: Peer,
     node: Text,
     responses: mpsc::Sender<Response>,
-    unanswered: FuturesOrdered<BoxFuture<'static, v1::ForwardResponse>>,
-    /// The answer to the activity that is being stored. It holds up no ack of alerts.
-    storing_activity: Option<BoxFuture<'static, v1::ForwardResponse>>,
-    /// Lets the API ask this agent. `None` once the stream has ended.
+    in_flight: FuturesOrdered<BoxFuture<'static, v1::ForwardResponse>>,
+    /// The pending activity ack. Kept separate so that it doesn't block alert acks.
+    pending_activity: Option<BoxFuture<'static, v1::ForwardResponse>>,
+    /// Lets the API send requests to this agent. `None` once the stream has closed.
     registration: Option<Registration>,
     /// The list of members that was last sent to the agent.
     members: v1::Members,
     hello: v1::Hello,
-    /// The status of the agent in its last heartbeat.
+    /// The agent's status as of its last heartbeat.
     report: AgentReport,
-    /// When that heartbeat arrived; `None` before the first one, and after the goodbye.
+    /// When the last heartbeat arrived. `None` before the first heartbeat and after `Goodbye`.
     heartbeat_at: Option<Instant>,
-    /// Whether the agent was asked for its rules.
-    awaits_rules: bool,
-    /// Passes the bundle status of the last heartbeat to [`BundleSync`].
+    rules_requested: bool,
+    /// Passes the latest bundle status to [`BundleSync`].
     bundle_status: watch::Sender<Option<v1::BundleStatus>>,
-    /// The task that last told the agent whether response is suspended.
-    correcting_suspension: Option<JoinHandle<()>>,
+    /// The most recent task spawned by `sync_suspension`.
+    suspension_task: Option<JoinHandle<()>>,
 }
 
 /// The lane that a response refers to.
 #[derive(Debug, Clone)]
-struct Address {
+struct LaneAddress {
     spool_id: bytes::Bytes,
     generation: u32,
     lane: u32,
@@ -104,29 +103,29 @@ impl Session {
         let node = peer.identity.name().into();
         Self {
             registration: Some(submitter.agent_requests().register(&node, &responses)),
-            storing_activity: None,
+            pending_activity: None,
             submitter,
             history,
             node,
             peer,
             responses,
-            unanswered: FuturesOrdered::new(),
+            in_flight: FuturesOrdered::new(),
             members: v1::Members::default(),
             hello: v1::Hello::default(),
             report: AgentReport::default(),
             heartbeat_at: None,
-            awaits_rules: false,
+            rules_requested: false,
             bundle_status: watch::Sender::default(),
-            correcting_suspension: None,
+            suspension_task: None,
         }
     }
 
-    /// Serves the stream until the agent closes it or the node stops. Submitted batches are
-    /// answered first.
+    /// Serves the stream until the agent closes it or this member shuts down. Responds to in-flight
+    /// batches before returning.
     pub(super) async fn run(
         mut self,
         requests: Requests,
-        connection: Option<ConnectionEnd>,
+        connection: Option<CloseWatcher>,
         stop: CancellationToken,
     ) {
         self.submitter
@@ -141,21 +140,21 @@ impl Session {
         };
         tokio::spawn(bundles.run(self.bundle_status.subscribe()));
 
-        let end = self.serve(requests, stop).await;
+        let result = self.serve(requests, stop).await;
         self.registration = None;
-        self.storing_activity = None;
+        self.pending_activity = None;
         self.submitter
             .cluster
             .connected_agents()
             .fetch_sub(1, Ordering::Relaxed);
 
-        match end {
+        match result {
             Ok(()) => info!(agent = &*self.node, "agent disconnected"),
             Err(status) => {
                 warn!(
                     agent = &*self.node,
                     error = status.message(),
-                    "closed stream of agent"
+                    "closed agent stream"
                 );
                 // The agent may have disconnected.
                 drop(self.responses.send(Err(status)).await);
@@ -167,21 +166,25 @@ impl Session {
         }
     }
 
-    /// Tells the leader if the stream has ended because the whole node is gone, and not just the agent.
-    async fn report_if_vanished(self, connection: ConnectionEnd) {
+    /// Notifies the leader if the stream closed because the whole node went away, not just the
+    /// agent.
+    async fn report_if_vanished(self, connection: CloseWatcher) {
         let Some(heartbeat_at) = self.heartbeat_at else {
             return;
         };
         let mut heartbeat = self.heartbeat(Presence::Vanished);
 
-        // The connection cannot end while the stream of responses is open.
+        // The connection can't close while the response stream is open.
         let submitter = self.submitter.clone();
         drop(self);
-        let has_vanished = timeout(CONNECTION_END_TIMEOUT, connection.has_client_vanished()).await;
+        let has_vanished = timeout(
+            CONNECTION_CLOSE_TIMEOUT,
+            connection.client_became_unreachable(),
+        )
+        .await;
 
-        // The report must replace the last heartbeat, so it is dated one second after that
-        // heartbeat. It must not be dated much later, because the timeout of the agent counts from
-        // that date.
+        // Timestamp the report one second after the last heartbeat so that it takes precedence. A
+        // much later timestamp would extend the agent's timeout.
         if has_vanished == Ok(true) {
             let age = heartbeat_at
                 .elapsed()
@@ -193,48 +196,47 @@ impl Session {
         }
     }
 
-    /// Handles the requests of the agent and sends the responses, until the stream ends or the
-    /// agent is revoked.
+    /// Handles the agent's requests until the stream closes or the agent is revoked.
     async fn serve(
         &mut self,
         mut requests: Requests,
         stop: CancellationToken,
     ) -> Result<(), Status> {
-        // After the last request, the loop continues until all batches are answered.
+        // After the last request, keep going until every batch has a response.
         let mut ended = false;
         let mut membership = self.submitter.membership();
         let mut revocations = self.submitter.cluster.revocations_version();
 
-        // The loop checks the revocations once at its start, too.
+        // Force an initial revocation check.
         revocations.mark_changed();
 
-        while !ended || !self.unanswered.is_empty() {
+        while !ended || !self.in_flight.is_empty() {
             tokio::select! {
-                // No request is handled while a revocation waits to be checked.
+                // Check for revocations before handling any request.
                 biased;
                 Ok(()) = revocations.changed() => if is_revoked(&self.submitter.cluster, &self.peer) {
-                    // A revoked agent is recorded as stopped, so that it can join again at once.
+                    // Record a revoked agent as stopped so that it can rejoin immediately.
                     self.record_heartbeat(Presence::Stopping);
                     return Err(Rejection::Revoked.into());
                 },
-                Some(response) = self.unanswered.next(), if !self.unanswered.is_empty() => {
+                Some(response) = self.in_flight.next(), if !self.in_flight.is_empty() => {
                     let sent = self.responses.send_timeout(Ok(response), SEND_TIMEOUT);
                     if sent.await.is_err() {
                         return Ok(());
                     }
                 }
-                Some(response) = OptionFuture::from(self.storing_activity.as_mut()) => {
-                    self.storing_activity = None;
+                Some(response) = OptionFuture::from(self.pending_activity.as_mut()) => {
+                    self.pending_activity = None;
                     let sent = self.responses.send_timeout(Ok(response), SEND_TIMEOUT);
                     if sent.await.is_err() {
                         return Ok(());
                     }
                 }
                 () = stop.cancelled(), if !ended => ended = true,
-                // Tell even an idle agent about new members. Otherwise all members that it knows
-                // could be replaced without its knowledge.
+                // Push membership changes even to idle agents. Otherwise, every member on an
+                // agent's list could be replaced before it noticed.
                 Ok(()) = membership.changed() => self.send_members(),
-                request = requests.next(), if !ended && self.unanswered.len() < UNANSWERED_BATCHES_MAX => {
+                request = requests.next(), if !ended && self.in_flight.len() < IN_FLIGHT_BATCHES_MAX => {
                     match request {
                         Some(Ok(request)) => self.handle(request)?,
                         Some(Err(status)) => {
@@ -272,30 +274,29 @@ impl Session {
                 }
                 Ok(())
             }
-            None => Err(Status::invalid_argument("unknown kind of request")),
+            None => Err(Status::invalid_argument("unknown request type")),
         }
     }
 
     fn store_activity(&mut self, activity: v1::Activity) -> Result<(), Status> {
-        if self.storing_activity.is_some() {
-            let reason = "the previous activity has not been answered yet";
+        if self.pending_activity.is_some() {
+            let reason = "the previous activity message is still in flight";
             return Err(Status::invalid_argument(reason));
         }
         if activity::is_too_large(&activity) {
-            return Err(Status::invalid_argument("the activity is too large"));
+            return Err(Status::invalid_argument("activity message is too large"));
         }
 
-        // The activity is stored in a task of its own, so that it releases its turn even if the
-        // agent does not read its stream.
-        let stream_end = CancellationToken::new();
-        let cancel_on_drop = stream_end.clone().drop_guard();
+        // Use a separate task so that the permit is released even if the agent stops reading its
+        // stream.
+        let stream_closed = CancellationToken::new();
+        let cancel_on_drop = stream_closed.clone().drop_guard();
         let submitter = self.submitter.clone();
         let node = self.node.clone();
-        let storing =
-            tokio::spawn(
-                async move { activity::store(&submitter, &node, activity, stream_end).await },
-            );
-        let answer = storing.map(move |outcome| {
+        let task = tokio::spawn(async move {
+            activity::store(&submitter, &node, activity, stream_closed).await
+        });
+        let ack = task.map(move |outcome| {
             drop(cancel_on_drop);
             let outcome = outcome.unwrap_or_default().into();
             v1::ForwardResponse {
@@ -304,7 +305,7 @@ impl Session {
                 })),
             }
         });
-        self.storing_activity = Some(answer.boxed());
+        self.pending_activity = Some(ack.boxed());
         Ok(())
     }
 
@@ -319,7 +320,7 @@ impl Session {
 
         self.send_members();
         self.request_rules();
-        self.correct_suspension(heartbeat.is_response_suspended);
+        self.sync_suspension(heartbeat.is_response_suspended);
         self.bundle_status.send_replace(heartbeat.bundle);
 
         if self.submitter.heartbeats().is_cut_off(Instant::now()) {
@@ -330,43 +331,44 @@ impl Session {
         Ok(())
     }
 
-    /// Tells the agent whether response is suspended in the cluster, if the agent has reported the
-    /// opposite and no such correction is running. `reported` is whether the agent has suspended
-    /// response; `None` if it has no responder.
-    fn correct_suspension(&mut self, reported: Option<bool>) {
-        let differs = |it| it != self.submitter.cluster.read(State::is_response_suspended);
+    /// Sends the cluster's response suspension state to the agent if it differs from `reported`,
+    /// unless an update is already in flight. `reported` is `None` if the agent has no responder.
+    fn sync_suspension(&mut self, reported: Option<bool>) {
+        let differs = |is_suspended| {
+            is_suspended != self.submitter.cluster.read(State::is_response_suspended)
+        };
         let is_idle = self
-            .correcting_suspension
+            .suspension_task
             .as_ref()
             .is_none_or(JoinHandle::is_finished);
         if is_idle && reported.is_some_and(differs) {
-            let correcting = suspension::correct(self.submitter.clone(), self.node.clone());
-            self.correcting_suspension = Some(tokio::spawn(correcting));
+            let task = suspension::sync(self.submitter.clone(), self.node.clone());
+            self.suspension_task = Some(tokio::spawn(task));
         }
     }
 
-    /// Stores the rules of the agent in the cluster, unless the agent has sent them unasked.
+    /// Stores the agent's rules in the cluster. Ignores unsolicited rules.
     fn handle_rules(&mut self, description: bytes::Bytes) {
-        if std::mem::take(&mut self.awaits_rules) {
+        if std::mem::take(&mut self.rules_requested) {
             let cluster = self.submitter.cluster.clone();
             let agent = self.node.clone();
             tokio::spawn(rules::store(cluster, agent, description));
         }
     }
 
-    /// Requests the rules of the agent if the cluster does not know them. If the channel is full, a
-    /// later heartbeat triggers it again.
+    /// Requests the agent's rules if the cluster doesn't have them. If the channel is full, a later
+    /// heartbeat retries.
     fn request_rules(&mut self) {
         let sha256 = &self.report.rules_description_sha256;
         let cluster = &self.submitter.cluster;
         let is_known = cluster.read(|state| state.rule_sets().get(sha256).is_some());
 
         let requests = &self.submitter.rule_requests;
-        if !sha256.is_empty() && !is_known && requests.take_turn(&self.node, Instant::now()) {
+        if !sha256.is_empty() && !is_known && requests.try_acquire(&self.node, Instant::now()) {
             let response = v1::ForwardResponse {
                 kind: Some(v1::forward_response::Kind::SendRules(v1::SendRules {})),
             };
-            self.awaits_rules = self.responses.try_send(Ok(response)).is_ok();
+            self.rules_requested = self.responses.try_send(Ok(response)).is_ok();
         }
     }
 
@@ -387,8 +389,7 @@ impl Session {
         }
     }
 
-    /// Sends the list of members if it has changed. If the channel is full, the next heartbeat
-    /// triggers it again.
+    /// Sends the member list if it changed. If the channel is full, the next heartbeat retries.
     fn send_members(&mut self) {
         let members = self.submitter.members();
         if members == self.members {
@@ -414,31 +415,33 @@ impl Session {
     }
 
     fn submit(&mut self, batch: v1::Batch) -> Result<(), Status> {
-        let address = Address {
+        let address = LaneAddress {
             spool_id: batch.spool_id.clone(),
             generation: batch.generation,
             lane: batch.lane,
         };
         let final_sequence = batch.final_sequence;
         let batch = self.submitter.parser.batch(&self.node, batch)?;
-        let earlier =
-            EarlierBatch::new(&batch, final_sequence).map(|it| (it, self.history.clone()));
+        let earlier = EarlierBatch::new(&batch, final_sequence)
+            .map(|earlier| (earlier, self.history.clone()));
         let admitted = self.submitter.submit(vec![batch], false);
 
         let submitter = self.submitter.clone();
         let node = self.node.clone();
-        self.unanswered.push_back(
+        self.in_flight.push_back(
             async move {
                 let mut result = admitted.await;
                 let mut lookup = None;
                 if let Some((batch, history)) = earlier {
                     let cluster = &submitter.cluster;
-                    let turn = submitter.verifications.take(&node);
-                    lookup = batch.verify(&mut result, cluster, history, turn).await;
+                    let acquire_lock = submitter.verification_locks.acquire(&node);
+                    lookup = batch
+                        .verify(&mut result, cluster, history, acquire_lock)
+                        .await;
                 }
 
                 let response = address.response(&node, result, lookup);
-                count(&submitter, &response);
+                record_metrics(&submitter, &response);
                 response.response
             }
             .boxed(),
@@ -447,38 +450,38 @@ impl Session {
     }
 }
 
-/// A response, with details for the counters.
-struct Answer {
+/// A response, plus details for the metrics.
+struct BatchOutcome {
     response: v1::ForwardResponse,
     busy: bool,
     unknown: bool,
     unconfirmed: bool,
 }
 
-fn count(submitter: &AlertSubmitter, answer: &Answer) {
+fn record_metrics(submitter: &AlertSubmitter, outcome: &BatchOutcome) {
     let metrics = &submitter.metrics;
-    let outcome = if let Some(v1::forward_response::Kind::Ack(_)) = answer.response.kind {
+    let counter = if let Some(v1::forward_response::Kind::Ack(_)) = outcome.response.kind {
         &metrics.acked
-    } else if answer.busy {
+    } else if outcome.busy {
         &metrics.deferred_busy
-    } else if answer.unknown {
+    } else if outcome.unknown {
         &metrics.deferred_unknown_outcome
     } else {
         &metrics.deferred_other
     };
-    outcome.increment(1);
-    metrics.unconfirmed.increment(answer.unconfirmed.into());
+    counter.increment(1);
+    metrics.unconfirmed.increment(outcome.unconfirmed.into());
 }
 
-impl Address {
-    /// Converts the result of proposing a batch into the answer for the agent. `lookup` is the
-    /// answer of the history, if the batch is of an earlier run.
+impl LaneAddress {
+    /// Converts a proposal result to a response for the agent. `lookup` is the result of the
+    /// history lookup for a batch from an earlier run.
     fn response(
         &self,
         node: &str,
-        result: Result<Admitted, ProposeError>,
+        result: Result<AdmitResult, ProposeError>,
         lookup: Option<Lookup>,
-    ) -> Answer {
+    ) -> BatchOutcome {
         let busy = matches!(result, Err(ProposeError::Busy));
         let unknown = matches!(result, Err(ProposeError::Unknown));
         let unconfirmed = lookup == Some(Lookup::Unknown);
@@ -488,7 +491,7 @@ impl Address {
             Ok(admitted) => self.admitted(node, &admitted),
             Err(error) => self.deferred(&error),
         };
-        Answer {
+        BatchOutcome {
             response: v1::ForwardResponse { kind: Some(kind) },
             busy,
             unknown,
@@ -496,9 +499,8 @@ impl Address {
         }
     }
 
-    /// Converts the reply of the state to a committed batch into an ack or a request to retry.
-    /// `AT_ONCE` and `AFTER_FULL` are the pauses that the agent makes before its retry.
-    fn admitted(&self, node: &str, admitted: &Admitted) -> v1::forward_response::Kind {
+    /// Converts the state machine's reply for a committed batch to an ack or a retry request.
+    fn admitted(&self, node: &str, admitted: &AdmitResult) -> v1::forward_response::Kind {
         match admitted.replies.first() {
             Some(BatchReply::Accepted { through }) => self.ack(*through, None, admitted),
             Some(BatchReply::Unverified {
@@ -507,7 +509,7 @@ impl Address {
             }) => self.ack(*through, Some(*time_nanos), admitted),
             Some(BatchReply::Gap { expected }) => {
                 let retry = self.retry(
-                    AT_ONCE,
+                    NO_DELAY,
                     format!("earlier alerts are missing, expected sequence {expected}"),
                 );
                 v1::forward_response::Kind::Retry(v1::Retry {
@@ -515,14 +517,14 @@ impl Address {
                     ..retry
                 })
             }
-            Some(BatchReply::Conflict) => self.conflict(node, OTHER_ALERTS),
+            Some(BatchReply::Conflict) => self.conflict(node, ID_CONFLICT),
             Some(BatchReply::Full) => {
-                warn!(agent = node, "rejected batch: limit for spools reached");
+                warn!(agent = node, "rejected batch: spool limit reached");
                 v1::forward_response::Kind::Retry(
-                    self.retry(AFTER_FULL, "limit for spools reached".to_owned()),
+                    self.retry(FULL_RETRY_DELAY, "spool limit reached".to_owned()),
                 )
             }
-            // The state returns a reply for each batch. Without one the result is unknown.
+            // Every batch should have a reply. Without one, the outcome is unknown.
             None => self.deferred(&ProposeError::Unknown),
         }
     }
@@ -531,7 +533,7 @@ impl Address {
         &self,
         through: Sequence,
         unverified_time_unix_nanos: Option<u64>,
-        admitted: &Admitted,
+        admitted: &AdmitResult,
     ) -> v1::forward_response::Kind {
         v1::forward_response::Kind::Ack(v1::Ack {
             spool_id: self.spool_id.clone(),
@@ -543,24 +545,24 @@ impl Address {
         })
     }
 
-    /// Asks the agent to send the unacked alerts of the lane under new IDs.
+    /// Instructs the agent to resend the lane's unacked alerts under new IDs.
     fn conflict(&self, node: &str, reason: &str) -> v1::forward_response::Kind {
         warn!(agent = node, "rejected batch: {reason}");
         v1::forward_response::Kind::Retry(v1::Retry {
             is_conflict: true,
-            ..self.retry(AT_ONCE, reason.to_owned())
+            ..self.retry(NO_DELAY, reason.to_owned())
         })
     }
 
-    /// Asks the agent to retry a batch whose proposal has failed, at the leader if that is known.
+    /// Instructs the agent to retry after a failed proposal, redirecting it to the leader if known.
     fn deferred(&self, error: &ProposeError) -> v1::forward_response::Kind {
-        let after = match error {
-            ProposeError::NotLeader { .. } => AFTER_ELECTION,
-            ProposeError::NoQuorum { .. } | ProposeError::Stopping => AFTER_UNAVAILABLE,
-            ProposeError::Busy => AFTER_BUSY,
-            ProposeError::Unknown => AFTER_UNKNOWN,
+        let delay = match error {
+            ProposeError::NotLeader { .. } => ELECTION_RETRY_DELAY,
+            ProposeError::NoQuorum { .. } | ProposeError::Stopping => UNAVAILABLE_RETRY_DELAY,
+            ProposeError::Busy => BUSY_RETRY_DELAY,
+            ProposeError::Unknown => UNKNOWN_RETRY_DELAY,
         };
-        let retry = self.retry(after, error.to_string());
+        let retry = self.retry(delay, error.to_string());
         let leader_address = match error {
             ProposeError::NotLeader {
                 leader: Some((_, member)),
@@ -577,12 +579,12 @@ impl Address {
         })
     }
 
-    fn retry(&self, after: Duration, reason: String) -> v1::Retry {
+    fn retry(&self, delay: Duration, reason: String) -> v1::Retry {
         v1::Retry {
             spool_id: self.spool_id.clone(),
             generation: self.generation,
             lane: self.lane,
-            delay_millis: u64::try_from(after.as_millis()).unwrap_or(u64::MAX),
+            delay_millis: u64::try_from(delay.as_millis()).unwrap_or(u64::MAX),
             expected_sequence: 0,
             reason,
             leader_address: String::new(),

@@ -8,12 +8,12 @@ use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use tiercel_history::History;
 use tiercel_proto::v1;
-use tiercel_raft::{Admitted, Cluster, ProposalForwarding, ProposeError};
+use tiercel_raft::{AdmitResult, Cluster, ProposalForwarding, ProposeError};
 use tiercel_state::{Batch, HeartbeatReport};
 use tokio::sync::{Semaphore, oneshot, watch};
 
 use super::actor::{BatcherActor, Drain, Submit};
-use super::earlier_run::Turns;
+use super::earlier_run::AgentLocks;
 use super::heartbeats::HeartbeatBuffer;
 use super::metrics::IngestMetrics;
 use super::parse::Parser;
@@ -32,20 +32,19 @@ pub struct AlertSubmitter {
     heartbeats: Arc<HeartbeatBuffer>,
     pub(super) rule_requests: RuleRequests,
     pub(super) bundle_permits: Arc<Semaphore>,
-    pub(super) activity_turns: Arc<Turns>,
+    pub(super) activity_locks: Arc<AgentLocks>,
     pub(super) activity_permits: Arc<Semaphore>,
     agent_requests: AgentRequests,
-    pub(super) verifications: Arc<Turns>,
+    pub(super) verification_locks: Arc<AgentLocks>,
 }
 
-/// Starts the batcher on a thread of its own. While `history` is congested, the leader proposes
-/// only critical alerts.
+/// Starts the batcher on a dedicated thread. While `history` is congested, the leader proposes only
+/// critical alerts.
 pub fn start(cluster: Cluster, parser: Parser, history: Option<Arc<History>>) -> AlertSubmitter {
     start_in(&Arbiter::new().handle(), cluster, parser, history)
 }
 
-/// Starts the batcher on the thread of this actix arbiter, and returns the handle that submits
-/// alerts to it. While `history` is congested, the leader proposes only critical alerts.
+/// Like [`start`], but runs the batcher on the given actix arbiter.
 pub fn start_in(
     arbiter: &ArbiterHandle,
     cluster: Cluster,
@@ -72,34 +71,34 @@ pub fn start_in(
         heartbeats,
         rule_requests: RuleRequests::default(),
         bundle_permits: Arc::new(Semaphore::new(bundles::CHANGES_MAX)),
-        activity_turns: Arc::default(),
+        activity_locks: Arc::default(),
         activity_permits: Arc::new(Semaphore::new(activity::IN_FLIGHT_MAX)),
-        verifications: Arc::default(),
+        verification_locks: Arc::default(),
     }
 }
 
 impl AlertSubmitter {
-    /// Heartbeats that the leader does not have yet.
+    /// Returns the heartbeats waiting to be sent to the leader.
     pub fn heartbeats(&self) -> &HeartbeatBuffer {
         &self.heartbeats
     }
 
-    /// The channel for requests to the agents, whose streams ingest serves.
+    /// Returns the channel for sending requests to connected agents.
     pub fn agent_requests(&self) -> &AgentRequests {
         &self.agent_requests
     }
 
-    /// The parser, with the current configuration.
+    /// Returns the alert parser.
     pub fn parser(&self) -> &Parser {
         &self.parser
     }
 
-    /// Addresses of all members for agents, voters first, and the identity of the cluster.
+    /// Returns the cluster's identity and every member's ingest address, voters first.
     pub(super) fn members(&self) -> v1::Members {
         let mut status = self.cluster.status();
         status
             .members
-            .sort_by_key(|member| (!member.is_voter, member.node));
+            .sort_by_key(|member| (!member.is_voter, member.member_id));
 
         v1::Members {
             addresses: status
@@ -121,32 +120,32 @@ impl AlertSubmitter {
         }
     }
 
-    /// Notifies when [`AlertSubmitter::members`] may have changed.
+    /// Returns a receiver that's notified when [`AlertSubmitter::members`] may have changed.
     pub(super) fn membership(&self) -> watch::Receiver<Option<u64>> {
         self.cluster.membership()
     }
 
-    /// Returns when all earlier submissions have a result.
+    /// Waits for all earlier submissions to complete.
     pub async fn drain(&self) {
-        let (drained, is_drained) = oneshot::channel();
-        if self.batcher.send(Drain(drained)).await.is_ok() {
+        let (done_tx, done_rx) = oneshot::channel();
+        if self.batcher.send(Drain(done_tx)).await.is_ok() {
             // If the actor has stopped, nothing is pending.
-            drop(is_drained.await);
+            drop(done_rx.await);
         }
     }
 
-    /// Hands batches to the batcher at once, and returns a future for their result. `forwarded` is
-    /// true if another member has received the batches.
+    /// Enqueues batches immediately and returns a future for the result. `forwarded` is true if
+    /// they came from another member.
     pub(super) fn submit(
         &self,
         batches: Vec<Batch>,
         forwarded: bool,
-    ) -> impl Future<Output = Result<Admitted, ProposeError>> + Send + use<> {
+    ) -> impl Future<Output = Result<AdmitResult, ProposeError>> + Send + use<> {
         self.metrics.batches.increment(batches.len() as u64);
-        let (answer, answered) = oneshot::channel();
+        let (sender, receiver) = oneshot::channel();
         let submit = Submit {
             batches,
-            handle: ReplyHandle { answer, forwarded },
+            handle: ReplyHandle { sender, forwarded },
         };
         let sent = self.batcher.try_send(submit).map_err(|error| match error {
             actix::prelude::SendError::Full(_) => ProposeError::Busy,
@@ -154,18 +153,18 @@ impl AlertSubmitter {
         });
         async move {
             sent?;
-            answered.await.unwrap_or(Err(ProposeError::Stopping))
+            receiver.await.unwrap_or(Err(ProposeError::Stopping))
         }
     }
 }
 
 impl ProposalForwarding for AlertSubmitter {
-    fn admit(&self, batches: Vec<Batch>) -> BoxFuture<'_, Result<Admitted, ProposeError>> {
+    fn admit(&self, batches: Vec<Batch>) -> BoxFuture<'_, Result<AdmitResult, ProposeError>> {
         self.submit(batches, true).boxed()
     }
 
     fn record_heartbeats(&self, heartbeats: Vec<HeartbeatReport>) -> Result<(), ProposeError> {
-        self.cluster.leads()?;
+        self.cluster.ensure_leader()?;
         self.heartbeats.record(heartbeats, Instant::now());
         Ok(())
     }

@@ -1,4 +1,5 @@
-//! Tells an agent that response is suspended or resumed, if its heartbeat shows that it has missed that.
+//! Updates an agent whose heartbeat shows that it missed a command to suspend or resume response
+//! actions.
 
 use std::time::Duration;
 
@@ -10,10 +11,10 @@ use super::submit::AlertSubmitter;
 
 const TIMEOUT: Duration = Duration::from_secs(4);
 
-/// Tells the agent whether response is suspended in the cluster. Failures are ignored, because the
-/// next heartbeat of the agent causes another attempt.
-pub(super) async fn correct(submitter: AlertSubmitter, agent: Text) {
-    // A member that is behind the others could resume what was just suspended.
+/// Sends the cluster's suspension state to the agent. Failures are ignored because the next
+/// heartbeat triggers a retry.
+pub(super) async fn sync(submitter: AlertSubmitter, agent: Text) {
+    // A lagging member could undo a recent suspension.
     if submitter.cluster.catch_up().await.is_err() {
         return;
     }
@@ -22,6 +23,6 @@ pub(super) async fn correct(submitter: AlertSubmitter, agent: Text) {
     let request = agent_request::Kind::SuspendResponse(v1::SuspendResponse { is_suspended });
     submitter
         .agent_requests()
-        .tell(&agent, request, TIMEOUT)
+        .notify(&agent, request, TIMEOUT)
         .await;
 }

@@ -1,4 +1,4 @@
-//! Alerts by label, with the names and labels of Falco's own exporters.
+//! Alert counters that are compatible with falco-exporter and falcosidekick.
 
 use std::collections::BTreeMap;
 
@@ -7,7 +7,7 @@ use tiercel_history::{SeriesCount, SeriesLabels};
 use super::exposition::Exposition;
 use super::names;
 
-/// Host name that falcosidekick uses for alerts without one.
+/// The hostname that falcosidekick uses for alerts without one.
 const NO_HOST: &str = "unknown";
 
 pub(super) fn write(exposition: &mut Exposition, series: &[(SeriesLabels, SeriesCount)]) {
@@ -31,9 +31,9 @@ fn write_exporter(exposition: &mut Exposition, series: &[(SeriesLabels, SeriesCo
     }
 }
 
-/// Writes the numbers of alerts with the metric name and the labels of falcosidekick.
+/// Writes alert counts using falcosidekick's metric name and labels.
 fn write_sidekick(exposition: &mut Exposition, series: &[(SeriesLabels, SeriesCount)]) {
-    // falcosidekick has no label for tags, so series that differ only in tags are added up.
+    // falcosidekick has no tags label, so merge series that differ only in their tags.
     let mut sums: BTreeMap<SeriesLabels, u64> = BTreeMap::new();
     for (labels, count) in series {
         let without_tags = SeriesLabels {
@@ -51,7 +51,7 @@ fn write_sidekick(exposition: &mut Exposition, series: &[(SeriesLabels, SeriesCo
             labels.hostname.as_str()
         };
 
-        // falcosidekick has the priority twice: as a number on its own scale, and as a name.
+        // falcosidekick exports the priority both as a number on its own scale and as a name.
         let labels = [
             ("hostname", hostname),
             ("k8s_ns_name", labels.k8s_ns_name.as_str()),
@@ -65,8 +65,8 @@ fn write_sidekick(exposition: &mut Exposition, series: &[(SeriesLabels, SeriesCo
     }
 }
 
-/// Converts a priority of Falco (0 is emergency, 7 is debug) to the scale of falcosidekick (8 is
-/// emergency, 1 is debug).
+/// Converts a Falco priority (0 is emergency, 7 is debug) to falcosidekick's scale (8 is emergency,
+/// 1 is debug).
 fn sidekick_priority(severity: u8) -> u8 {
     8_u8.saturating_sub(severity)
 }

@@ -55,15 +55,14 @@ pub(super) const fn histogram(name: &'static str, help: &'static str) -> Family 
 /// Label names and values.
 pub(super) type Labels<'a> = &'a [(&'a str, &'a str)];
 
-/// The response to a scrape, while it is being written.
+/// A builder for a scrape response.
 #[derive(Debug, Default)]
 pub(super) struct Exposition {
     text: String,
 }
 
 impl Exposition {
-    /// Starts a family. Its samples must follow directly, because the format requires them
-    /// together.
+    /// Starts a family. The format requires all of its samples to follow immediately.
     pub(super) fn family(&mut self, family: Family) -> Samples<'_> {
         let kind = match family.kind {
             FamilyKind::Counter => "counter",
@@ -78,13 +77,12 @@ impl Exposition {
         }
     }
 
-    /// Writes a family that consists of one sample without labels.
+    /// Writes a family with a single unlabeled sample.
     pub(super) fn single(&mut self, family: Family, value: impl Display) {
         self.family(family).sample(&[], value);
     }
 
-    /// Writes a family whose samples differ in one label. `values` has the value of this label and
-    /// the number for each sample.
+    /// Writes a family with one label, given pairs of label value and sample value.
     pub(super) fn by_label<'a>(
         &mut self,
         family: Family,
@@ -161,29 +159,28 @@ mod tests {
             .sample(&[], 7);
 
         // Backslashes, quotes and line breaks in a label must be escaped.
-        let mut samples = exposition.family(counter("labelled_total", "With labels."));
+        let mut samples = exposition.family(counter("labeled_total", "With labels."));
         samples.sample(&[("path", "C:\\x \"y\"\nz"), ("empty", "")], 1);
 
-        // Of three observations, one took at most 0.5 s, and two took at most 1 s.
-        let mut took = Histogram::new(&[0.5, 1.0]).unwrap();
-        took.record_many(&[0.25, 1.0, 6.0]);
-        let mut samples = exposition.family(histogram("took_seconds", "In time."));
-        samples.histogram(&[("receiver", "pager")], &took);
+        let mut latency = Histogram::new(&[0.5, 1.0]).unwrap();
+        latency.record_many(&[0.25, 1.0, 6.0]);
+        let mut samples = exposition.family(histogram("latency_seconds", "Request latency."));
+        samples.histogram(&[("receiver", "pager")], &latency);
 
         expect![[r#"
             # HELP plain Nothing special.
             # TYPE plain gauge
             plain 7
-            # HELP labelled_total With labels.
-            # TYPE labelled_total counter
-            labelled_total{path="C:\\x \"y\"\nz",empty=""} 1
-            # HELP took_seconds In time.
-            # TYPE took_seconds histogram
-            took_seconds_bucket{receiver="pager",le="0.5"} 1
-            took_seconds_bucket{receiver="pager",le="1"} 2
-            took_seconds_bucket{receiver="pager",le="+Inf"} 3
-            took_seconds_sum{receiver="pager"} 7.25
-            took_seconds_count{receiver="pager"} 3
+            # HELP labeled_total With labels.
+            # TYPE labeled_total counter
+            labeled_total{path="C:\\x \"y\"\nz",empty=""} 1
+            # HELP latency_seconds Request latency.
+            # TYPE latency_seconds histogram
+            latency_seconds_bucket{receiver="pager",le="0.5"} 1
+            latency_seconds_bucket{receiver="pager",le="1"} 2
+            latency_seconds_bucket{receiver="pager",le="+Inf"} 3
+            latency_seconds_sum{receiver="pager"} 7.25
+            latency_seconds_count{receiver="pager"} 3
         "#]]
         .assert_eq(&exposition.finish());
     }

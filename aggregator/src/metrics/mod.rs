@@ -1,7 +1,7 @@
-//! `/metrics`, which has two sources.
+//! The `/metrics` endpoint.
 //!
 //! Process-local counters and histograms use the `metrics` facade and are declared where they are
-//! recorded. The families in `names.rs` are read from their owners at scrape time: replicated state,
+//! recorded. The families in `names.rs` are collected at scrape time. They cover replicated state,
 //! values that the REST API or health checks also read, and series that can disappear.
 
 mod events;
@@ -33,25 +33,26 @@ use tiercel_state::{ArchiveProgress, FailureReason, UnixMillis};
 use crate::ingest::MemorySpool;
 use exposition::Exposition;
 
-/// Sources of the metrics.
+/// The data sources for `/metrics`.
 #[derive(Clone)]
 pub struct Metrics {
     /// Process-local counters and histograms.
     pub recorder: PrometheusHandle,
-    /// State and health of the cluster.
+    /// Cluster state and health.
     pub view: Arc<dyn ClusterView>,
     pub history: Arc<History>,
-    /// The current configuration, with the receivers.
+    /// The current configuration, including receivers.
     pub config: CurrentConfig,
     /// Requests to the HTTP input.
     pub inputs: Arc<InputStats>,
-    /// Alerts from the HTTP input that wait for the cluster.
+    /// HTTP input alerts that are waiting to be committed.
     pub spool: Option<MemorySpool>,
     pub credentials: Option<Credentials>,
-    /// Decides which member exports the counters that dashboards of Falco add up.
+    /// Used to choose a single member to export the alert counters, because Falco dashboards sum
+    /// them across members.
     pub cluster: Option<Cluster>,
-    /// Scrapes take turns, so that many of them cannot occupy all threads of the HTTP input.
-    pub turn: Arc<tokio::sync::Mutex<()>>,
+    /// Serializes scrapes so that they can't tie up all of the HTTP input's threads.
+    pub scrape_lock: Arc<tokio::sync::Mutex<()>>,
 }
 
 impl std::fmt::Debug for Metrics {
@@ -62,40 +63,39 @@ impl std::fmt::Debug for Metrics {
 
 impl Metrics {
     /// Returns the metrics in the Prometheus text format. `target` is the address that the client
-    /// has requested.
+    /// requested.
     pub async fn scrape(&self, target: &str) -> String {
-        let has_events = match &self.cluster {
+        let include_events = match &self.cluster {
             Some(cluster) => cluster.claim_export(target).await,
             None => true,
         };
 
-        let _turn = self.turn.lock().await;
-        self.render(has_events)
+        let _guard = self.scrape_lock.lock().await;
+        self.render(include_events)
     }
 
-    /// Returns all metrics in the text format of Prometheus. The series that count alerts by rule
-    /// and host are included only with `has_events`.
-    fn render(&self, has_events: bool) -> String {
+    /// Renders all metrics. `include_events` adds the series that count alerts by rule and host.
+    fn render(&self, include_events: bool) -> String {
         let mut exposition = Exposition::default();
         let status = self.view.status();
-        let sums = self.view.replicated_counters();
+        let replicated = self.view.replicated_counters();
         let history = self.history.stats();
         let series = self.history.series();
 
         exposition
             .family(names::BUILD_INFO)
             .sample(&[("version", env!("CARGO_PKG_VERSION"))], 1);
-        exposition.single(names::EVENT_EXPORTER_ACTIVE, u8::from(has_events));
-        events::write(&mut exposition, if has_events { &series } else { &[] });
+        exposition.single(names::EVENT_EXPORTER_ACTIVE, u8::from(include_events));
+        events::write(&mut exposition, if include_events { &series } else { &[] });
 
-        write_sums(&mut exposition, &sums);
-        write_labelled_sums(&mut exposition, &sums);
-        write_pending(&mut exposition, &sums);
+        write_counters(&mut exposition, &replicated);
+        write_labeled_counters(&mut exposition, &replicated);
+        write_pending(&mut exposition, &replicated);
         write_raft(&mut exposition, &status);
         write_health(&mut exposition, &self.view.health());
         write_config(&mut exposition, &self.config.status());
         write_attempts(&mut exposition, &self.config.get().receivers);
-        write_archives(&mut exposition, &self.config.get().receivers, &sums);
+        write_archives(&mut exposition, &self.config.get().receivers, &replicated);
 
         if let Some(spool) = &self.spool {
             exposition.single(names::INPUT_PENDING_BYTES, spool.pending_bytes());
@@ -118,8 +118,8 @@ impl Metrics {
 }
 
 /// Writes the replicated counters that have no labels.
-fn write_sums(exposition: &mut Exposition, sums: &ReplicatedCounters) {
-    let counters = &sums.counters;
+fn write_counters(exposition: &mut Exposition, replicated: &ReplicatedCounters) {
+    let counters = &replicated.counters;
     for (family, value) in [
         (names::ACCEPTED, counters.accepted),
         (names::RETRANSMITTED, counters.retransmitted),
@@ -135,7 +135,7 @@ fn write_sums(exposition: &mut Exposition, sums: &ReplicatedCounters) {
         (names::INCIDENTS_EXPIRED, counters.incidents_expired),
         (names::NOTIFICATIONS, counters.notifications),
         (names::DELIVERED, counters.delivered),
-        (names::CANCELLED, counters.cancelled),
+        (names::CANCELED, counters.canceled),
         (names::RESENT, counters.resent),
         (names::MESSAGES_EVICTED, counters.messages_evicted),
         (names::DEAD_LETTERS_EVICTED, counters.dead_letters_evicted),
@@ -143,20 +143,20 @@ fn write_sums(exposition: &mut Exposition, sums: &ReplicatedCounters) {
             names::INHIBITION_SOURCES_DROPPED,
             counters.inhibition_sources_dropped,
         ),
-        (names::WAITING, sums.waiting),
-        (names::DEAD_LETTERS, sums.dead_letters as u64),
-        (names::AGENT_LIMIT_EXCEEDED, sums.agent_limit_exceeded),
+        (names::FINDINGS_PENDING, replicated.waiting),
+        (names::DEAD_LETTERS, replicated.dead_letters as u64),
+        (names::AGENT_LIMIT_EXCEEDED, replicated.agent_limit_exceeded),
         (names::RETRIES, counters.retries),
         (names::RESULT_UNKNOWN, counters.result_unknown),
-        (names::IMBALANCE, sums.imbalance),
+        (names::IMBALANCE, replicated.imbalance),
     ] {
         exposition.single(family, value);
     }
 }
 
-/// Writes the replicated counters that are divided by one label.
-fn write_labelled_sums(exposition: &mut Exposition, sums: &ReplicatedCounters) {
-    let counters = &sums.counters;
+/// Writes the replicated counters that have one label.
+fn write_labeled_counters(exposition: &mut Exposition, replicated: &ReplicatedCounters) {
+    let counters = &replicated.counters;
     let outcomes = [("notified", counters.notified)]
         .into_iter()
         .chain(counters.suppressed());
@@ -169,27 +169,27 @@ fn write_labelled_sums(exposition: &mut Exposition, sums: &ReplicatedCounters) {
     exposition.by_label(names::ROUTED, "outcome", counters.routed_by_outcome());
 
     for family in [names::SILENCES, names::ALERTMANAGER_SILENCES] {
-        let silences = sums
+        let silences = replicated
             .silences
             .iter()
             .map(|(state, count)| (state.name(), count));
         exposition.by_label(family, "state", silences);
     }
 
-    // Alerts of Falco have no end, so there is no sample with the status `resolved`.
+    // Falco alerts never resolve, so there's no `resolved` sample.
     exposition.by_label(
         names::ALERTMANAGER_RECEIVED,
         "status",
         [("firing", counters.accepted)],
     );
 
-    let incidents = sums
+    let incidents = replicated
         .incidents
         .iter()
         .map(|(status, count)| (status.name(), count));
     exposition.by_label(names::INCIDENTS, "status", incidents);
 
-    let agents = sums
+    let agents = replicated
         .agents
         .iter()
         .map(|(state, count)| (state.name(), count));
@@ -200,8 +200,8 @@ fn write_labelled_sums(exposition: &mut Exposition, sums: &ReplicatedCounters) {
         .map(|(reason, dropped)| (reason.as_ref(), dropped));
     exposition.by_label(names::AGENT_ALERTS_DROPPED, "reason", dropped);
 
-    // Reasons that never occurred are written as 0, because Prometheus only detects an increase if
-    // there was a sample before.
+    // Export 0 for reasons that haven't occurred, because Prometheus needs a previous sample to
+    // detect an increase.
     let failed = FailureReason::ALL.map(|reason| {
         let count = counters.failed.get(&reason).copied().unwrap_or_default();
         (reason.name(), count)
@@ -209,9 +209,9 @@ fn write_labelled_sums(exposition: &mut Exposition, sums: &ReplicatedCounters) {
     exposition.by_label(names::FAILED, "reason", failed);
 }
 
-fn write_pending(exposition: &mut Exposition, sums: &ReplicatedCounters) {
+fn write_pending(exposition: &mut Exposition, replicated: &ReplicatedCounters) {
     let mut samples = exposition.family(names::PENDING);
-    for backlog in &sums.backlogs {
+    for backlog in &replicated.backlogs {
         samples.sample(
             &[("receiver", &backlog.receiver), ("state", "pending")],
             backlog.pending,
@@ -223,7 +223,7 @@ fn write_pending(exposition: &mut Exposition, sums: &ReplicatedCounters) {
     }
 
     let mut samples = exposition.family(names::OLDEST_PENDING);
-    for backlog in &sums.backlogs {
+    for backlog in &replicated.backlogs {
         samples.sample(
             &[("receiver", &backlog.receiver)],
             seconds(backlog.oldest_at.0),
@@ -231,8 +231,8 @@ fn write_pending(exposition: &mut Exposition, sums: &ReplicatedCounters) {
     }
 }
 
-/// Writes the role of this node, the members, and the positions in the log. The leader is 0 if
-/// there is none. Other values that are unknown have no sample.
+/// Writes this member's role, the member counts and the log indexes. The leader ID is 0 if there's
+/// no leader. Other unknown values are omitted.
 fn write_raft(exposition: &mut Exposition, status: &ClusterStatus) {
     let mut roles = exposition.family(names::RAFT_ROLE);
     for role in [
@@ -273,17 +273,16 @@ fn write_raft(exposition: &mut Exposition, status: &ClusterStatus) {
         exposition.single(names::RAFT_LAST_QUORUM_CONTACT, seconds(last_contact_ms));
     }
 
-    let mut matched = exposition.family(names::RAFT_MATCH_INDEX);
+    let mut match_indexes = exposition.family(names::RAFT_MATCH_INDEX);
     for member in &status.members {
         if let Some(index) = member.match_index {
-            matched.sample(&[("member", &member.node.to_string())], index);
+            match_indexes.sample(&[("member", &member.member_id.to_string())], index);
         }
     }
 }
 
-/// Writes the health of this node: its components, its log, its peers, its backups and its disk. A
-/// component has one sample for each state, of which the current one is 1. The time of a backup
-/// that has never happened is 0.
+/// Writes this member's component, log, peer, backup and disk metrics. Each component has one
+/// sample per state, set to 1 for the current state. Missing backup timestamps are 0.
 fn write_health(exposition: &mut Exposition, health: &Health) {
     let mut states = exposition.family(names::COMPONENT_STATE);
     for component in &health.components {
@@ -303,7 +302,7 @@ fn write_health(exposition: &mut Exposition, health: &Health) {
     if let Some(backups) = &health.backups {
         let timestamp = |at: Option<UnixMillis>| seconds(at.unwrap_or_default().0);
         let failed_at = backups.failure.as_ref().map(|failure| failure.at);
-        exposition.single(names::BACKUP_INTERVAL, seconds(backups.every_ms));
+        exposition.single(names::BACKUP_INTERVAL, seconds(backups.interval_ms));
         exposition.single(names::BACKUP_SUCCEEDED, timestamp(backups.succeeded_at));
         exposition.single(names::BACKUP_FAILED, timestamp(failed_at));
     }
@@ -313,33 +312,33 @@ fn write_health(exposition: &mut Exposition, health: &Health) {
     }
 }
 
-/// Writes the results of the last probes of the other members.
+/// Writes the latest probe result for each peer.
 fn write_peers(exposition: &mut Exposition, health: &Health) {
     let peers: Vec<_> = health
         .peers
         .iter()
-        .map(|(node, peer)| (node.to_string(), peer))
+        .map(|(id, peer)| (id.to_string(), peer))
         .collect();
 
     let mut reachable = exposition.family(names::RAFT_PEER_REACHABLE);
-    for (node, peer) in &peers {
-        reachable.sample(&[("member", node)], u8::from(peer.response.is_ok()));
+    for (id, peer) in &peers {
+        reachable.sample(&[("member", id)], u8::from(peer.response.is_ok()));
     }
-    let answering: Vec<_> = peers
+    let responsive: Vec<_> = peers
         .iter()
         .filter(|(_, peer)| peer.response.is_ok())
         .collect();
 
     let mut round_trips = exposition.family(names::RAFT_PEER_ROUND_TRIP);
-    for (node, peer) in &answering {
-        round_trips.sample(&[("member", node)], peer.round_trip.as_secs_f64());
+    for (id, peer) in &responsive {
+        round_trips.sample(&[("member", id)], peer.round_trip.as_secs_f64());
     }
 
-    let mut clocks = exposition.family(names::RAFT_PEER_CLOCK);
-    for (node, peer) in &answering {
+    let mut clock_skews = exposition.family(names::RAFT_PEER_CLOCK);
+    for (id, peer) in &responsive {
         let sign = if peer.clock_skew_ms < 0 { -1.0 } else { 1.0 };
-        clocks.sample(
-            &[("member", node)],
+        clock_skews.sample(
+            &[("member", id)],
             sign * seconds(peer.clock_skew_ms.unsigned_abs()),
         );
     }
@@ -354,7 +353,7 @@ fn write_config(exposition: &mut Exposition, status: &ConfigStatus) {
     exposition.single(names::CONFIG_ERRORS, status.errors.len());
 }
 
-/// Writes the delivery attempts of this node and their durations, for each receiver.
+/// Writes this member's delivery attempts and latencies by receiver.
 fn write_attempts(exposition: &mut Exposition, receivers: &Receivers) {
     let mut attempts = exposition.family(names::ATTEMPTS);
     for (name, notifier) in receivers.iter() {
@@ -376,15 +375,19 @@ fn write_attempts(exposition: &mut Exposition, receivers: &Receivers) {
         }
     }
 
-    let mut took = exposition.family(names::LATENCY);
+    let mut latency = exposition.family(names::LATENCY);
     for (name, notifier) in receivers.iter() {
-        took.histogram(&[("receiver", name)], &notifier.stats().latency_seconds);
+        latency.histogram(&[("receiver", name)], &notifier.stats().latency_seconds);
     }
 }
 
-/// Writes for each archive what became of its alerts, and by how many accepted alerts it is behind.
-fn write_archives(exposition: &mut Exposition, receivers: &Receivers, sums: &ReplicatedCounters) {
-    let progress = |name| sums.archives.get(name).copied().unwrap_or_default();
+/// Writes each archive's alert outcomes and lag.
+fn write_archives(
+    exposition: &mut Exposition,
+    receivers: &Receivers,
+    replicated: &ReplicatedCounters,
+) {
+    let progress = |name| replicated.archives.get(name).copied().unwrap_or_default();
     let mut alerts = exposition.family(names::ARCHIVE_ALERTS);
     for (name, _) in receivers.archives() {
         let ArchiveProgress {
@@ -406,7 +409,7 @@ fn write_archives(exposition: &mut Exposition, receivers: &Receivers, sums: &Rep
     for (name, _) in receivers.archives() {
         lag.sample(
             &[("receiver", name)],
-            progress(name).lag(sums.counters.accepted),
+            progress(name).lag(replicated.counters.accepted),
         );
     }
 }
@@ -451,7 +454,7 @@ fn unix_seconds(time: SystemTime) -> f64 {
 
 #[expect(
     clippy::cast_precision_loss,
-    reason = "milliseconds since 1970 fit a double for 285,000 years"
+    reason = "an f64 holds Unix milliseconds exactly for 285,000 years"
 )]
 fn seconds(milliseconds: u64) -> f64 {
     milliseconds as f64 / 1000.0
@@ -479,7 +482,7 @@ impl Metrics {
             spool: None,
             credentials: None,
             cluster: None,
-            turn: Arc::default(),
+            scrape_lock: Arc::default(),
         }
     }
 }

@@ -6,58 +6,59 @@ pub(super) const EVENT_EXPORTER_ACTIVE: Family = gauge(
     "tiercel_aggregator_event_exporter_active",
     "1 on the member that exports falco_events for the whole cluster.",
 );
-// This counter has no suffix `_total`, because falco-exporter names it so.
+// No `_total` suffix, for compatibility with falco-exporter.
 pub(super) const FALCO_EVENTS: Family = counter(
     "falco_events",
-    "Alerts by the labels of falco-exporter. Priority 0 is emergency, 7 is debug.",
+    "Alerts, with falco-exporter labels. Priority 0 is emergency and 7 is debug.",
 );
 
-// These metrics have the names of falcosidekick, which numbers priorities in the opposite order.
+// For compatibility with falcosidekick, which numbers priorities in reverse.
 pub(super) const SIDEKICK_EVENTS: Family = counter(
     "falcosecurity_falcosidekick_falco_events_total",
-    "Alerts by the labels of falcosidekick. Priority 8 is emergency, 1 is debug.",
+    "Alerts, with falcosidekick labels. Priority 8 is emergency and 1 is debug.",
 );
 pub(super) const INPUT_PENDING_BYTES: Family = gauge(
     "tiercel_aggregator_http_input_pending_bytes",
-    "Size of the alerts from the HTTP input of this member that wait for the cluster.",
+    "Size of the alerts from this member's HTTP input that are waiting to be committed.",
 );
 
-// These metrics have the names of Alertmanager.
+// Alertmanager-compatible metrics.
 pub(super) const ALERTMANAGER_RECEIVED: Family = counter(
     "alertmanager_alerts_received_total",
     "Accepted alerts (replicated).",
 );
 pub(super) const ALERTMANAGER_INVALID: Family = counter(
     "alertmanager_alerts_invalid_total",
-    "Items that were no valid alerts (replicated).",
+    "Invalid alerts received (replicated).",
 );
 pub(super) const ALERTMANAGER_SILENCES: Family =
     gauge("alertmanager_silences", "Silences by state (replicated).");
 
 pub(super) const BUILD_INFO: Family = gauge(
     "tiercel_aggregator_build_info",
-    "Version of the aggregator, as a label with the value 1.",
+    "A constant 1, labeled with the aggregator version.",
 );
 
 pub(super) const CONFIG_VERSION: Family = gauge(
     "tiercel_aggregator_config_version",
-    "Version of the shared configuration that this member uses; 0 until the cluster has one.",
+    "Shared configuration version in use on this member, or 0 if the cluster doesn't have one yet.",
 );
 // Alertmanager has a metric with the same suffix and meaning.
 pub(super) const CONFIG_RELOAD_SUCCESSFUL: Family = gauge(
     "tiercel_aggregator_config_last_reload_successful",
-    "Whether the configuration file of this member is valid.",
+    "Whether this member's configuration file is valid.",
 );
 pub(super) const CONFIG_ERRORS: Family = gauge(
     "tiercel_aggregator_config_errors",
-    "Errors because of which this member cannot use some receivers of the shared configuration, such as missing files.",
+    "Errors that prevent this member from using receivers in the shared configuration, such as \
+     missing files.",
 );
 
-// The following metrics are replicated: they are equal on all members at the same log index.
-// Aggregate them over members with max, never with sum.
+// The following metrics are replicated, so all members report the same value at the same log index.
+// Aggregate them across members with `max`, never `sum`.
 pub(super) const ACCEPTED: Family = counter(
     "tiercel_aggregator_alerts_accepted_total",
-    "Accepted alerts, without retransmissions (replicated).",
+    "Accepted alerts, excluding retransmissions (replicated).",
 );
 pub(super) const OUTCOMES: Family = counter(
     "tiercel_aggregator_alert_outcomes_total",
@@ -69,11 +70,12 @@ pub(super) const RETRANSMITTED: Family = counter(
 );
 pub(super) const INVALID: Family = counter(
     "tiercel_aggregator_ingest_invalid_total",
-    "Received items that are no valid alerts (replicated).",
+    "Invalid alerts received (replicated).",
 );
 pub(super) const ACKED_BY_PREVIOUS_CLUSTER: Family = counter(
     "tiercel_aggregator_ingest_acked_by_previous_cluster_total",
-    "Alerts skipped by agents because a previous cluster, whose state was lost, had acked them (replicated).",
+    "Alerts that agents skipped because they were acked by a previous cluster whose state was \
+     lost (replicated).",
 );
 pub(super) const AGENT_ALERTS_DROPPED: Family = counter(
     "tiercel_aggregator_agent_alerts_dropped_total",
@@ -85,23 +87,23 @@ pub(super) const REJECTED_BATCHES: Family = counter(
 );
 pub(super) const PRODUCERS_EXPIRED: Family = counter(
     "tiercel_aggregator_producers_expired_total",
-    "Spool lanes removed because they were inactive (replicated).",
+    "Spool lanes removed due to inactivity (replicated).",
 );
 pub(super) const OVERFLOWED: Family = counter(
     "tiercel_aggregator_alerts_overflowed_total",
-    "Alerts counted in an overflow incident because their sender had used up its share (replicated).",
+    "Alerts added to an overflow incident because their sender exceeded its quota (replicated).",
 );
 pub(super) const ROUTED: Family = counter(
     "tiercel_aggregator_routed_alerts_total",
-    "Pairs of alert and receiver by outcome (replicated).",
+    "Routed alerts by outcome, counted once per receiver (replicated).",
 );
 pub(super) const NOTIFICATIONS: Family = counter(
     "tiercel_aggregator_notifications_total",
-    "Created notifications (replicated).",
+    "Notifications created (replicated).",
 );
 pub(super) const DELIVERED: Family = counter(
     "tiercel_aggregator_notifications_delivered_total",
-    "Delivered notifications (replicated).",
+    "Notifications delivered (replicated).",
 );
 pub(super) const FAILED: Family = counter(
     "tiercel_aggregator_notifications_failed_total",
@@ -109,23 +111,25 @@ pub(super) const FAILED: Family = counter(
 );
 pub(super) const INCIDENTS: Family = gauge(
     "tiercel_aggregator_incidents",
-    "Incidents by status. Closed ones are kept for 90 days (replicated).",
+    "Incidents by status. Closed incidents are kept for 90 days (replicated).",
 );
 pub(super) const INCIDENTS_OPENED: Family = counter(
     "tiercel_aggregator_incidents_opened_total",
-    "Incidents that have needed a decision (replicated).",
+    "Incidents opened for triage (replicated).",
 );
 pub(super) const INCIDENTS_EXPIRED: Family = counter(
     "tiercel_aggregator_incidents_expired_total",
-    "Incidents that left the queue without a decision because their sender had too many (replicated).",
+    "Incidents that expired without being triaged because their sender exceeded its quota \
+     (replicated).",
 );
-pub(super) const WAITING: Family = gauge(
+pub(super) const FINDINGS_PENDING: Family = gauge(
     "tiercel_aggregator_findings_pending",
-    "Pairs of finding and receiver that wait for a reply, a group or a summary (replicated).",
+    "Findings waiting to be sent in a reply, group or summary, counted once per receiver \
+     (replicated).",
 );
 pub(super) const INHIBITION_SOURCES_DROPPED: Family = counter(
     "tiercel_aggregator_inhibition_sources_dropped_total",
-    "Source alerts of inhibition rules that inhibit nothing because their sender had too many (replicated).",
+    "Inhibition source alerts ignored because their sender exceeded its quota (replicated).",
 );
 pub(super) const DEAD_LETTERS: Family = gauge(
     "tiercel_aggregator_dead_letters",
@@ -133,19 +137,19 @@ pub(super) const DEAD_LETTERS: Family = gauge(
 );
 pub(super) const MESSAGES_EVICTED: Family = counter(
     "tiercel_aggregator_messages_evicted_total",
-    "Messages that are not updated any more because there were too many (replicated).",
+    "Sent messages that are no longer updated because the tracking limit was reached (replicated).",
 );
 pub(super) const DEAD_LETTERS_EVICTED: Family = counter(
     "tiercel_aggregator_dead_letters_evicted_total",
-    "Dead letters evicted because there were too many (replicated).",
+    "Dead letters evicted because the limit was reached (replicated).",
 );
 pub(super) const RESENT: Family = counter(
     "tiercel_aggregator_notifications_resent_total",
-    "Resent dead letters (replicated).",
+    "Dead letters resent (replicated).",
 );
-pub(super) const CANCELLED: Family = counter(
-    "tiercel_aggregator_notifications_cancelled_total",
-    "Pending notifications cancelled by a silence (replicated).",
+pub(super) const CANCELED: Family = counter(
+    "tiercel_aggregator_notifications_canceled_total",
+    "Pending notifications canceled by a silence (replicated).",
 );
 pub(super) const SILENCES: Family = gauge(
     "tiercel_aggregator_silences",
@@ -153,15 +157,16 @@ pub(super) const SILENCES: Family = gauge(
 );
 pub(super) const AGENTS: Family = gauge(
     "tiercel_aggregator_agents",
-    "Listed agents by state (replicated).",
+    "Known agents by state (replicated).",
 );
 pub(super) const AGENT_LIMIT_EXCEEDED: Family = counter(
     "tiercel_aggregator_agent_limit_exceeded_total",
-    "Heartbeats of agents that were not listed because there are too many (replicated).",
+    "Heartbeats from agents that could not be registered because the agent limit was reached \
+     (replicated).",
 );
 pub(super) const RETRIES: Family = counter(
     "tiercel_aggregator_notification_retries_total",
-    "Failed delivery attempts that are retried (replicated).",
+    "Failed delivery attempts scheduled for retry (replicated).",
 );
 pub(super) const RESULT_UNKNOWN: Family = counter(
     "tiercel_aggregator_notification_result_unknown_total",
@@ -169,7 +174,7 @@ pub(super) const RESULT_UNKNOWN: Family = counter(
 );
 pub(super) const IMBALANCE: Family = gauge(
     "tiercel_aggregator_accounting_imbalance",
-    "Difference between counters that must be equal. Any value except 0 is a bug (replicated).",
+    "Difference between counters that must be equal. A nonzero value indicates a bug (replicated).",
 );
 pub(super) const PENDING: Family = gauge(
     "tiercel_aggregator_notifications_pending",
@@ -185,17 +190,17 @@ pub(super) const ARCHIVE_ALERTS: Family = counter(
 );
 pub(super) const ARCHIVE_LAG: Family = gauge(
     "tiercel_aggregator_archive_lag_alerts",
-    "Accepted alerts that are not archived yet (replicated).",
+    "Accepted alerts that have not been archived yet (replicated).",
 );
 
 // The following metrics describe only this member.
 pub(super) const ATTEMPTS: Family = counter(
     "tiercel_aggregator_notification_attempts_total",
-    "Delivery attempts of this member by receiver and outcome.",
+    "Delivery attempts made by this member, by receiver and outcome.",
 );
 pub(super) const LATENCY: Family = histogram(
     "tiercel_aggregator_notification_latency_seconds",
-    "Duration of delivery attempts of this member.",
+    "Duration of this member's delivery attempts.",
 );
 pub(super) const INGEST_STREAMS: Family = gauge(
     "tiercel_aggregator_ingest_streams",
@@ -203,20 +208,20 @@ pub(super) const INGEST_STREAMS: Family = gauge(
 );
 pub(super) const RAFT_ROLE: Family = gauge(
     "tiercel_aggregator_raft_role",
-    "Role of this member: 1 for the current role, else 0.",
+    "1 for this member's current Raft role, 0 for the other roles.",
 );
 pub(super) const RAFT_TERM: Family = gauge("tiercel_aggregator_raft_term", "Current Raft term.");
 pub(super) const RAFT_HAS_LEADER: Family = gauge(
     "tiercel_aggregator_raft_has_leader",
-    "1 if this member has a leader, else 0.",
+    "1 if this member has a leader, 0 otherwise.",
 );
 pub(super) const RAFT_LEADER: Family = gauge(
     "tiercel_aggregator_raft_leader_id",
-    "Member ID of the leader, 0 without a leader.",
+    "Member ID of the leader, or 0 if there is no leader.",
 );
 pub(super) const RAFT_LAST_LOG: Family = gauge(
     "tiercel_aggregator_raft_last_log_index",
-    "Index of the last log entry of this member.",
+    "Index of this member's last log entry.",
 );
 pub(super) const RAFT_APPLIED: Family = gauge(
     "tiercel_aggregator_raft_applied_index",
@@ -224,7 +229,7 @@ pub(super) const RAFT_APPLIED: Family = gauge(
 );
 pub(super) const RAFT_SNAPSHOT: Family = gauge(
     "tiercel_aggregator_raft_snapshot_index",
-    "Index of the last log entry in the snapshot of this member.",
+    "Index of the last log entry in this member's snapshot.",
 );
 pub(super) const RAFT_LAST_QUORUM_CONTACT: Family = gauge(
     "tiercel_aggregator_raft_last_quorum_contact_seconds",
@@ -232,7 +237,7 @@ pub(super) const RAFT_LAST_QUORUM_CONTACT: Family = gauge(
 );
 pub(super) const RAFT_MEMBERS: Family = gauge(
     "tiercel_aggregator_raft_members",
-    "Members of the cluster, voters and learners.",
+    "Cluster members, including learners.",
 );
 pub(super) const RAFT_MATCH_INDEX: Family = gauge(
     "tiercel_aggregator_raft_match_index",
@@ -244,35 +249,38 @@ pub(super) const RAFT_LOG_BYTES: Family = gauge(
 );
 pub(super) const RAFT_PEER_REACHABLE: Family = gauge(
     "tiercel_aggregator_raft_peer_reachable",
-    "1 if the member responded to the last probe of this member, else 0.",
+    "1 if the peer responded to this member's last probe, 0 otherwise.",
 );
 pub(super) const RAFT_PEER_ROUND_TRIP: Family = gauge(
     "tiercel_aggregator_raft_peer_round_trip_time_seconds",
-    "Round-trip time of the last probe to the member.",
+    "Round-trip time of the last probe to the peer.",
 );
 pub(super) const RAFT_PEER_CLOCK: Family = gauge(
     "tiercel_aggregator_raft_peer_clock_skew_seconds",
-    "Clock skew of the member; positive if its clock is ahead. Accurate to the round-trip time.",
+    "Peer clock skew, positive if the peer is ahead. Accurate to within the round-trip time.",
 );
 pub(super) const QUARANTINED: Family = gauge(
     "tiercel_aggregator_quarantined",
-    "1 if the state of this member differs from the quorum's. It does not vote or serve requests and must be replaced.",
+    "1 if this member's state has diverged from the quorum's. A quarantined member does not vote \
+     or serve requests and must be replaced.",
 );
 pub(super) const COMPONENT_STATE: Family = gauge(
     "tiercel_aggregator_component_state",
-    "1 for the current state of each component of this member, and of each receiver: ok, degraded or failed.",
+    "1 for the current state (ok, degraded or failed) of each component and receiver on this \
+     member.",
 );
 pub(super) const BACKUP_INTERVAL: Family = gauge(
     "tiercel_aggregator_backup_interval_seconds",
-    "Configured time between backups. Absent without a schedule.",
+    "Configured backup interval. Absent if backups are not scheduled.",
 );
 pub(super) const BACKUP_SUCCEEDED: Family = gauge(
     "tiercel_aggregator_backup_last_success_timestamp_seconds",
-    "Time of the newest backup in the directory of this member, 0 if there is none. Use max over members.",
+    "Timestamp of the newest backup in this member's backup directory, or 0 if there is none. \
+     Aggregate across members with max.",
 );
 pub(super) const BACKUP_FAILED: Family = gauge(
     "tiercel_aggregator_backup_last_failure_timestamp_seconds",
-    "Time of the last failed backup of this member, 0 if the last attempt succeeded.",
+    "Timestamp of this member's last failed backup, or 0 if the last attempt succeeded.",
 );
 pub(super) const DISK_FREE: Family = gauge(
     "tiercel_aggregator_disk_free_bytes",
@@ -280,7 +288,7 @@ pub(super) const DISK_FREE: Family = gauge(
 );
 pub(super) const DISK_TOTAL: Family = gauge(
     "tiercel_aggregator_disk_size_bytes",
-    "Size of the disk of data_dir.",
+    "Size of the disk that contains data_dir.",
 );
 pub(super) const HISTORY_ALERTS: Family = gauge(
     "tiercel_aggregator_history_alerts",
@@ -288,11 +296,11 @@ pub(super) const HISTORY_ALERTS: Family = gauge(
 );
 pub(super) const HISTORY_BYTES: Family = gauge(
     "tiercel_aggregator_history_bytes",
-    "Size of the files of the history.",
+    "Size of the history on disk.",
 );
 pub(super) const HISTORY_MISSING: Family = gauge(
     "tiercel_aggregator_history_missing_alerts",
-    "Alerts that the history lacks, and copies if a member has them.",
+    "Alerts missing from the history. They are backfilled if another member has them.",
 );
 pub(super) const HISTORY_QUEUED: Family = gauge(
     "tiercel_aggregator_history_queued_alerts",
@@ -300,11 +308,12 @@ pub(super) const HISTORY_QUEUED: Family = gauge(
 );
 pub(super) const HISTORY_DROPPED: Family = counter(
     "tiercel_aggregator_history_dropped_alerts_total",
-    "Alerts that did not reach the history through the log: its disk failed, or this member got a snapshot without them.",
+    "Alerts not written from the log to the history, because the disk failed or this member \
+     installed a snapshot that skipped them.",
 );
 pub(super) const HISTORY_CACHE_EVICTED: Family = counter(
     "tiercel_aggregator_history_cache_evicted_alerts_total",
-    "Alerts evicted from the cache of searches. They are still in the history.",
+    "Alerts evicted from the search cache. They remain in the history.",
 );
 pub(super) const HISTORY_REMOVED: Family = counter(
     "tiercel_aggregator_history_removed_alerts_total",
@@ -312,29 +321,30 @@ pub(super) const HISTORY_REMOVED: Family = counter(
 );
 pub(super) const HISTORY_ERRORS: Family = counter(
     "tiercel_aggregator_history_write_errors_total",
-    "Failed writes to the history. The writer retries them.",
+    "Failed history writes. Writes are retried automatically.",
 );
 pub(super) const HISTORY_NEWEST: Family = gauge(
     "tiercel_aggregator_history_newest_timestamp_seconds",
-    "Time of the newest alert in the history.",
+    "Timestamp of the newest alert in the history.",
 );
 pub(super) const SERIES: Family = gauge(
     "tiercel_aggregator_event_series",
-    "Series of falco_events. Alerts beyond the limit have the label value other.",
+    "Number of falco_events series. Beyond the limit, alerts are labeled 'other'.",
 );
 pub(super) const SERIES_OVERFLOW: Family = counter(
     "tiercel_aggregator_event_series_overflow_alerts_total",
-    "Alerts with the label value other because there were too many series.",
+    "Alerts labeled 'other' because the series limit was reached.",
 );
 pub(super) const CONNECTIONS_REJECTED: Family = counter(
     "tiercel_aggregator_connections_rejected_total",
-    "Connections and requests that this member has ended because the TLS handshake failed or a limit was exceeded, by reason.",
+    "Connections and requests that this member rejected because the TLS handshake failed or a \
+     limit was exceeded, by reason.",
 );
 pub(super) const CERTIFICATE_EXPIRATION: Family = gauge(
     "tiercel_aggregator_certificate_expiration_timestamp_seconds",
-    "Expiration time of the certificate of this member.",
+    "Expiration time of this member's certificate.",
 );
 pub(super) const CERTIFICATE_EXPIRY: Family = gauge(
     "tiercel_aggregator_certificate_expiry_seconds",
-    "Time until the certificate of this member expires. Negative after expiration.",
+    "Time until this member's certificate expires. Negative if it has already expired.",
 );

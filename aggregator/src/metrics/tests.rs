@@ -1,4 +1,4 @@
-//! Tests of the rendered metrics.
+//! Metrics rendering tests.
 
 use super::Metrics;
 use std::collections::BTreeSet;
@@ -16,7 +16,7 @@ use tiercel_state::{
 
 use super::{Exposition, build_recorder, write_certificate};
 
-fn rendered() -> String {
+fn render_metrics() -> String {
     let (directory, history) = testing::history(2);
     let path = directory.path().join("alerts.jsonl");
     let receivers = testing::receivers(&format!(
@@ -27,22 +27,22 @@ fn rendered() -> String {
 }
 
 #[track_caller]
-fn check(text: &str, line: &str) {
+fn assert_has_line(text: &str, line: &str) {
     assert!(
-        text.lines().any(|found| found == line),
+        text.lines().any(|actual| actual == line),
         "{line}\nis not in\n{text}"
     );
 }
 
 #[test]
 fn events_match_falco_exporter_and_falcosidekick() {
-    let text = rendered();
-    check(&text, "# TYPE falco_events counter");
-    check(
+    let text = render_metrics();
+    assert_has_line(&text, "# TYPE falco_events counter");
+    assert_has_line(
         &text,
         "falco_events{hostname=\"web-1\",k8s_ns_name=\"shop\",k8s_pod_name=\"web-1\",priority=\"4\",rule=\"Read sensitive file\",source=\"syscall\",tags=\",T1555,host,\"} 1",
     );
-    check(
+    assert_has_line(
         &text,
         "falcosecurity_falcosidekick_falco_events_total{hostname=\"web-1\",k8s_ns_name=\"shop\",k8s_pod_name=\"web-2\",priority=\"4\",priority_raw=\"warning\",rule=\"Read sensitive file\",source=\"syscall\"} 1",
     );
@@ -50,23 +50,23 @@ fn events_match_falco_exporter_and_falcosidekick() {
 
 #[test]
 fn replicated_counters_are_exported() {
-    let text = rendered();
-    check(&text, "tiercel_aggregator_alerts_accepted_total 10");
-    check(
+    let text = render_metrics();
+    assert_has_line(&text, "tiercel_aggregator_alerts_accepted_total 10");
+    assert_has_line(
         &text,
         "tiercel_aggregator_alert_outcomes_total{outcome=\"rate_limited\"} 2",
     );
-    check(
+    assert_has_line(
         &text,
         "tiercel_aggregator_agent_alerts_dropped_total{reason=\"spool full\"} 5",
     );
-    check(&text, "tiercel_aggregator_accounting_imbalance 0");
-    check(&text, "tiercel_aggregator_agents{state=\"offline\"} 2");
-    check(
+    assert_has_line(&text, "tiercel_aggregator_accounting_imbalance 0");
+    assert_has_line(&text, "tiercel_aggregator_agents{state=\"offline\"} 2");
+    assert_has_line(
         &text,
         "tiercel_aggregator_notifications_pending{receiver=\"audit\",state=\"pending\"} 1",
     );
-    check(
+    assert_has_line(
         &text,
         "tiercel_aggregator_notifications_oldest_pending_timestamp_seconds{receiver=\"audit\"} 1795430000.5",
     );
@@ -74,22 +74,22 @@ fn replicated_counters_are_exported() {
 
 #[test]
 fn cluster_state_is_exported() {
-    let text = rendered();
-    check(&text, "tiercel_aggregator_raft_role{role=\"leader\"} 1");
-    check(&text, "tiercel_aggregator_raft_role{role=\"follower\"} 0");
-    check(&text, "tiercel_aggregator_raft_applied_index 41");
-    check(&text, "tiercel_aggregator_raft_members{voter=\"true\"} 2");
-    check(
+    let text = render_metrics();
+    assert_has_line(&text, "tiercel_aggregator_raft_role{role=\"leader\"} 1");
+    assert_has_line(&text, "tiercel_aggregator_raft_role{role=\"follower\"} 0");
+    assert_has_line(&text, "tiercel_aggregator_raft_applied_index 41");
+    assert_has_line(&text, "tiercel_aggregator_raft_members{voter=\"true\"} 2");
+    assert_has_line(
         &text,
         "tiercel_aggregator_raft_match_index{member=\"2\"} 40",
     );
-    check(
+    assert_has_line(
         &text,
         "tiercel_aggregator_raft_last_quorum_contact_seconds 0.25",
     );
-    check(&text, "tiercel_aggregator_disk_free_bytes 60");
-    check(&text, "tiercel_aggregator_history_alerts 2");
-    check(
+    assert_has_line(&text, "tiercel_aggregator_disk_free_bytes 60");
+    assert_has_line(&text, "tiercel_aggregator_history_alerts 2");
+    assert_has_line(
         &text,
         "tiercel_aggregator_notification_attempts_total{receiver=\"audit\",kind=\"file\",outcome=\"delivered\"} 0",
     );
@@ -100,11 +100,11 @@ fn notification() -> Notification {
     let alert = internal_alert("Test", Priority::Warning, "", now);
     let body = v1::Alert::from(&alert).encode_to_vec();
     let alert = StoredAlert::new(&alert, Sender::cluster(), body.into());
-    Notification::about(direct_id(&alert, Sequence(0)), &alert, "audit".into(), now).unwrap()
+    Notification::for_alert(direct_id(&alert, Sequence(0)), &alert, "audit".into(), now).unwrap()
 }
 
 #[tokio::test]
-async fn attempts_start_at_zero_and_a_removed_receiver_leaves_no_series() {
+async fn attempt_series_start_at_zero_and_are_removed_with_receiver() {
     let (directory, history) = testing::history(0);
     let recorder = build_recorder();
     let metrics = Metrics {
@@ -148,8 +148,8 @@ async fn attempts_start_at_zero_and_a_removed_receiver_leaves_no_series() {
 }
 
 #[test]
-fn families_are_declared_once_and_samples_belong_to_them() {
-    let text = rendered();
+fn every_sample_has_one_declared_family() {
+    let text = render_metrics();
     let declared: Vec<&str> = text
         .lines()
         .filter_map(|line| line.strip_prefix("# TYPE ")?.split(' ').next())
@@ -179,9 +179,9 @@ fn certificate_expiration_is_exported() {
     let now = UNIX_EPOCH + Duration::from_secs(1_000);
     write_certificate(&mut exposition, now + Duration::from_secs(60), now);
     let text = exposition.finish();
-    check(
+    assert_has_line(
         &text,
         "tiercel_aggregator_certificate_expiration_timestamp_seconds 1060",
     );
-    check(&text, "tiercel_aggregator_certificate_expiry_seconds 60");
+    assert_has_line(&text, "tiercel_aggregator_certificate_expiry_seconds 60");
 }

@@ -1,8 +1,9 @@
-//! Activity and searches with simulated agents: a large fleet, hostile agents, and users with a scope.
+//! Tests for activity storage and search with simulated agents, covering large fleets, hostile
+//! agents and scoped users.
 
 #![expect(
     clippy::print_stdout,
-    reason = "the tests with a large fleet report what they have measured"
+    reason = "the large-fleet tests print their measurements"
 )]
 
 use std::time::{Duration, Instant};
@@ -18,39 +19,40 @@ use tiercel_proto::v1::journal_entry::Kind;
 use tiercel_proto::v1::{self, OriginFields, forward_request, forward_response};
 use tiercel_tls::ClientRole;
 
-use crate::agent::{Agent, Answer};
+use crate::agent::{Agent, BatchResponse};
 use crate::api::{client, serve};
-use crate::bench::{Bench, run, wait_until};
+use crate::harness::{Harness, run, wait_until};
 
-/// A cluster, and the API of its first member.
+/// A cluster with the API served on its first member.
 struct Fleet {
-    bench: Bench,
+    harness: Harness,
     url: String,
     admin: Client,
 }
 
 impl Fleet {
     async fn start(members: u64) -> Self {
-        let mut bench = Bench::new(members);
-        bench.has_history = true;
-        bench.offline_after = Duration::from_hours(1);
-        bench.start_all().await;
+        let mut harness = Harness::new(members);
+        harness.has_history = true;
+        harness.offline_after = Duration::from_hours(1);
+        harness.start_all().await;
         Self {
-            url: format!("{}/api/v1", serve(&bench, 1)),
-            admin: client(&bench, ClientRole::Admin, "root"),
-            bench,
+            url: format!("{}/api/v1", serve(&harness, 1)),
+            admin: client(&harness, ClientRole::Admin, "root"),
+            harness,
         }
     }
 
-    /// Connects agents named `node-NUMBER` to all members in turn, and waits until they are listed.
+    /// Connects agents named `node-NUMBER` to the members round-robin, and waits until they are
+    /// registered.
     async fn connect(&self, count: usize) -> Vec<Agent> {
-        let members = self.bench.ids();
+        let members = self.harness.ids();
         let connect = async |number: usize| {
             let member = members[number % members.len()];
-            let agent = Agent::connect(&self.bench, member, &name(number))
+            let agent = Agent::connect(&self.harness, member, &agent_name(number))
                 .await
                 .unwrap();
-            agent.beat().await;
+            agent.send_heartbeat().await;
             agent
         };
         let agents = stream::iter(0..count)
@@ -59,35 +61,35 @@ impl Fleet {
             .collect()
             .await;
 
-        let cluster = &self.bench.node(1).cluster;
-        let are_listed = || {
+        let cluster = &self.harness.member(1).cluster;
+        let are_registered = || {
             cluster
                 .read(|state| state.agents().iter().count() == count)
                 .then_some(())
         };
-        wait_until("the agents to be listed", are_listed).await;
+        wait_until("the agents to register", are_registered).await;
         agents
     }
 
-    /// Creates an analyst with a scope, and returns the cookie of a session.
+    /// Creates a scoped analyst and returns a session cookie.
     async fn analyst(&self, name: &str, scope: &str) -> String {
         let mut user = json!({"name": name, "password": "correct horse battery"});
         let login = self.admin.post(format!("{}/session", self.url)).json(&user);
         (user["role"], user["scope"]) = ("analyst".into(), scope.into());
-        let added = self
+        let response = self
             .admin
             .post(format!("{}/users", self.url))
             .json(&user)
             .send()
             .await;
-        added.unwrap().error_for_status().unwrap();
+        response.unwrap().error_for_status().unwrap();
 
         let session = login.send().await.unwrap();
         let cookie = session.headers()["set-cookie"].to_str().unwrap();
         cookie.split(';').next().unwrap().to_owned()
     }
 
-    /// Sends a request with a session, or as an admin if the cookie is empty.
+    /// Sends a request with the session cookie, or as an admin if the cookie is empty.
     async fn request(&self, cookie: &str, path: &str, body: Option<Value>) -> (StatusCode, Value) {
         let url = format!("{}{path}", self.url);
         let request = match body {
@@ -107,7 +109,7 @@ impl Fleet {
     }
 }
 
-fn name(number: usize) -> String {
+fn agent_name(number: usize) -> String {
     format!("node-{number:03}")
 }
 
@@ -130,7 +132,7 @@ fn exec(number: u32, command_line: String) -> v1::JournalEntry {
     }
 }
 
-/// A result with one match in each of these namespaces.
+/// Returns a search result with one match in each namespace.
 fn matches_in(namespaces: &[&str]) -> Response {
     let origins = namespaces.iter().map(|namespace| v1::OriginMatches {
         origin: Some(pod(namespace)),
@@ -145,9 +147,9 @@ fn matches_in(namespaces: &[&str]) -> Response {
     })
 }
 
-/// Makes the agent answer each request with the same response. `id_offset` is added to the ID of
-/// the request, so with an offset other than 0 the response names the wrong request.
-fn answer_always(mut agent: Agent, kind: Option<Response>, id_offset: u64) {
+/// Makes the agent send the same response to every request. A nonzero `id_offset` makes it use the
+/// wrong request ID.
+fn always_respond(mut agent: Agent, kind: Option<Response>, id_offset: u64) {
     tokio::spawn(async move {
         loop {
             match agent.response().await {
@@ -157,16 +159,16 @@ fn answer_always(mut agent: Agent, kind: Option<Response>, id_offset: u64) {
                     let response = forward_request::Kind::Response(v1::AgentResponse { id, kind });
                     agent.request(response).await;
                 }
-                Err(error) if error != "no answer" => return,
+                Err(error) if error != "timed out waiting for a response" => return,
                 Ok(_) | Err(_) => {}
             }
         }
     });
 }
 
-/// Sends a warning about a process of an origin, as the first alert of the agent. The agent keeps
-/// trying while the cluster defers it.
-async fn warn(agent: &mut Agent, origin: &OriginFields) {
+/// Sends a warning about a process in `origin` as the agent's first alert, retrying while the
+/// cluster defers it.
+async fn send_warning(agent: &mut Agent, origin: &OriginFields) {
     let process = ProcessSummary {
         pid: 1,
         started_at: Timestamp(0),
@@ -186,16 +188,20 @@ async fn warn(agent: &mut Agent, origin: &OriginFields) {
 
     for _ in 0..100 {
         agent.submit_items(1, vec![item.clone()]).await;
-        if agent.answer().await == Answer::Ack(1) {
+        if agent.batch_response().await == BatchResponse::Ack(1) {
             return;
         }
         tokio::time::sleep(Duration::from_millis(500)).await;
     }
-    panic!("the cluster has deferred the alert a hundred times");
+    panic!("the alert was deferred 100 times");
 }
 
-/// Sends activity until the cluster no longer defers it, as an agent does.
-async fn send(agent: &mut Agent, origin: &OriginFields, entries: Vec<v1::JournalEntry>) -> Outcome {
+/// Sends activity, retrying like a real agent while the cluster defers it.
+async fn send_activity(
+    agent: &mut Agent,
+    origin: &OriginFields,
+    entries: Vec<v1::JournalEntry>,
+) -> Outcome {
     let activity = v1::Activity {
         origin: Some(origin.clone()),
         entries,
@@ -219,12 +225,12 @@ async fn send(agent: &mut Agent, origin: &OriginFields, entries: Vec<v1::Journal
 }
 
 #[test]
-fn search_ends_in_time_and_names_the_agents_that_are_missing() {
+fn search_finishes_in_time_and_lists_missing_agents() {
     check_search(20);
 }
 
 #[test]
-fn search_of_a_thousand_agents_ends_in_time() {
+fn search_of_a_thousand_agents_finishes_in_time() {
     check_search(1_000);
 }
 
@@ -233,9 +239,10 @@ fn check_search(count: usize) {
         let fleet = Fleet::start(3).await;
         let mut agents = fleet.connect(count).await.into_iter();
 
-        // The first eight agents fail, each in its own way. The hung one never reads its stream.
+        // The first eight agents each fail in a different way. The hung agent never reads its
+        // stream.
         let _hung = agents.next();
-        agents.next().unwrap().leave().await;
+        agents.next().unwrap().shut_down().await;
         let processes = Response::RunningProcesses(v1::RunningProcesses::default());
         for (kind, id_offset) in [
             (Some(matches_in(&["shop"])), 7),
@@ -243,45 +250,45 @@ fn check_search(count: usize) {
             (Some(processes), 0),
             (Some(matches_in(&["shop"; 2_000])), 0),
             (Some(Response::Error("x".repeat(50_000))), 0),
-            (Some(Response::Error("its journal is disabled".into())), 0),
+            (Some(Response::Error("journal is disabled".into())), 0),
         ] {
-            answer_always(agents.next().unwrap(), kind, id_offset);
+            always_respond(agents.next().unwrap(), kind, id_offset);
         }
         for (number, agent) in agents.enumerate() {
             let namespaces: &[&str] = if number < 3 { &["shop"] } else { &[] };
-            answer_always(agent, Some(matches_in(namespaces)), 0);
+            always_respond(agent, Some(matches_in(namespaces)), 0);
         }
 
         let started = Instant::now();
-        let (_, found) = fleet.search("").await;
+        let (_, results) = fleet.search("").await;
         println!(
             "the search took {:.2?}: {}",
             started.elapsed(),
-            found["summary"]
+            results["summary"]
         );
         let searched = count - 8;
         assert_eq!(
-            found["summary"],
+            results["summary"],
             format!("on 3 hosts; {searched} of {count} searched, back to 14 November 2023")
         );
-        assert_eq!(found["complete"], false);
+        assert_eq!(results["complete"], false);
 
-        let beginnings = [
-            "it did not answer in time",
-            "its agent is stopped since",
-            "it did not answer in time",
-            "its answer is empty",
-            "its answer does not fit the request",
-            "its answer is too large",
+        let prefixes = [
+            "the agent did not respond in time",
+            "its agent has been stopped since",
+            "the agent did not respond in time",
+            "the agent's response is empty",
+            "it sent an unexpected response",
+            "the agent's response is too large",
             "xxx",
-            "its journal is disabled",
+            "journal is disabled",
         ];
-        for (number, beginning) in beginnings.into_iter().enumerate() {
-            let missing = &found["missing"][number];
+        for (number, prefix) in prefixes.into_iter().enumerate() {
+            let missing = &results["missing"][number];
             let reason = missing["reason"].as_str().unwrap();
-            assert_eq!(missing["hostname"], name(number));
+            assert_eq!(missing["hostname"], agent_name(number));
             assert!(
-                reason.starts_with(beginning) && reason.len() < 300,
+                reason.starts_with(prefix) && reason.len() < 300,
                 "{missing}"
             );
         }
@@ -289,16 +296,19 @@ fn check_search(count: usize) {
 }
 
 #[test]
-fn user_with_a_scope_learns_nothing_outside_of_it() {
+fn scoped_user_sees_nothing_out_of_scope() {
     run(async {
         let fleet = Fleet::start(1).await;
         let mut agents = fleet.connect(3).await;
 
-        // The workload has pods on two hosts, and so one incident with the activity of both.
+        // The workload has pods on two hosts, so its incident contains activity from both.
         for (number, agent) in agents.iter_mut().enumerate().take(2) {
-            warn(agent, &pod("shop")).await;
-            let entries = vec![exec(0, format!("typed on {}", name(number)))];
-            assert_eq!(send(agent, &pod("shop"), entries).await, Outcome::Stored);
+            send_warning(agent, &pod("shop")).await;
+            let entries = vec![exec(0, format!("typed on {}", agent_name(number)))];
+            assert_eq!(
+                send_activity(agent, &pod("shop"), entries).await,
+                Outcome::Stored
+            );
         }
         let (_, list) = fleet.request("", "/incidents?rule=Shell", None).await;
         let incident = format!(
@@ -306,81 +316,83 @@ fn user_with_a_scope_learns_nothing_outside_of_it() {
             list["incidents"][0]["id"].as_str().unwrap()
         );
 
-        let answers = [
+        let responses = [
             matches_in(&["shop", "bank"]),
             matches_in(&["bank"]),
             Response::Error("no".into()),
         ];
-        for (agent, answer) in agents.into_iter().zip(answers) {
-            answer_always(agent, Some(answer), 0);
+        for (agent, response) in agents.into_iter().zip(responses) {
+            always_respond(agent, Some(response), 0);
         }
 
-        // A scope of hosts shows all that these hosts have, and nothing of the others.
-        let of_host = fleet.analyst("host", "hostname = node-000").await;
-        let (_, found) = fleet.search(&of_host).await;
-        let (_, details) = fleet.request(&of_host, &incident, None).await;
+        // A host scope shows everything on the matching hosts and nothing else.
+        let host_scoped = fleet.analyst("host", "hostname = node-000").await;
+        let (_, results) = fleet.search(&host_scoped).await;
+        let (_, details) = fleet.request(&host_scoped, &incident, None).await;
         let (_, running) = fleet
-            .request(&of_host, &format!("{incident}/processes"), None)
+            .request(&host_scoped, &format!("{incident}/processes"), None)
             .await;
-        let seen = format!("{found} {details} {running}");
-        assert!(seen.contains("on 1 host; 1 of 1 searched") && seen.contains("typed on node-000"));
+        let visible = format!("{results} {details} {running}");
         assert!(
-            !seen.contains("node-001") && !seen.contains("node-002"),
-            "{seen}"
+            visible.contains("on 1 host; 1 of 1 searched") && visible.contains("typed on node-000")
+        );
+        assert!(
+            !visible.contains("node-001") && !visible.contains("node-002"),
+            "{visible}"
         );
 
-        // A scope of namespaces does not even show which hosts there are.
-        let of_namespace = fleet.analyst("namespace", "k8s.ns.name = shop").await;
-        let (_, found) = fleet.search(&of_namespace).await;
+        // A namespace scope doesn't even reveal which other hosts exist.
+        let namespace_scoped = fleet.analyst("namespace", "k8s.ns.name = shop").await;
+        let (_, results) = fleet.search(&namespace_scoped).await;
         assert_eq!(
-            found["summary"],
-            "on 1 host in your scope; which other hosts were searched is outside of it"
+            results["summary"],
+            "on 1 host in your scope; other searched hosts are not shown"
         );
         for hidden in ["bank", "node-001", "node-002"] {
-            assert!(!found.to_string().contains(hidden), "{found}");
+            assert!(!results.to_string().contains(hidden), "{results}");
         }
 
-        // Activity has no field `user.name`, so this negated scope would match all activity. The
-        // analyst must get none of it instead.
-        let of_user = fleet.analyst("user", "not user.name = root").await;
-        assert_eq!(fleet.search(&of_user).await.0, StatusCode::FORBIDDEN);
-        let (_, details) = fleet.request(&of_user, &incident, None).await;
+        // Activity has no `user.name` field, so this negated scope would match everything. It must
+        // fail closed instead.
+        let user_scoped = fleet.analyst("user", "not user.name = root").await;
+        assert_eq!(fleet.search(&user_scoped).await.0, StatusCode::FORBIDDEN);
+        let (_, details) = fleet.request(&user_scoped, &incident, None).await;
         assert!(!details.to_string().contains("typed on"), "{details}");
         assert!(
             details["activity"]["gaps"]
                 .to_string()
-                .contains("your scope tests `user.name`")
+                .contains("your scope uses `user.name`")
         );
     });
 }
 
 #[test]
-fn activity_is_stored_only_for_an_incident_of_its_sender_and_is_no_alert() {
+fn activity_needs_own_incident_and_is_not_counted_as_an_alert() {
     run(async {
         let fleet = Fleet::start(1).await;
-        let [mut victim, mut intruder] = fleet.connect(2).await.try_into().ok().unwrap();
+        let [mut victim, mut attacker] = fleet.connect(2).await.try_into().ok().unwrap();
         let entries = || vec![exec(0, "forged".to_owned())];
         let host = OriginFields::default();
         assert_eq!(
-            send(&mut victim, &pod("shop"), entries()).await,
+            send_activity(&mut victim, &pod("shop"), entries()).await,
             Outcome::NoIncident
         );
 
-        // The intruder claims the workload and the host name of the victim.
-        warn(&mut victim, &pod("shop")).await;
-        let cluster = &fleet.bench.node(1).cluster;
+        // The attacker spoofs the victim's workload and hostname.
+        send_warning(&mut victim, &pod("shop")).await;
+        let cluster = &fleet.harness.member(1).cluster;
         let before = cluster.read(|state| state.counters().clone());
         assert_eq!(
-            send(&mut intruder, &pod("shop"), entries()).await,
+            send_activity(&mut attacker, &pod("shop"), entries()).await,
             Outcome::NoIncident
         );
         assert_eq!(
-            send(&mut intruder, &host, entries()).await,
+            send_activity(&mut attacker, &host, entries()).await,
             Outcome::NoIncident
         );
 
         assert_eq!(
-            send(&mut victim, &pod("shop"), entries()).await,
+            send_activity(&mut victim, &pod("shop"), entries()).await,
             Outcome::Stored
         );
         let after = cluster.read(|state| state.counters().clone());
@@ -389,26 +401,26 @@ fn activity_is_stored_only_for_an_incident_of_its_sender_and_is_no_alert() {
             (1, before.accepted, before.routed)
         );
 
-        let history = fleet.bench.node(1).history.clone().unwrap();
+        let history = fleet.harness.member(1).history.clone().unwrap();
         assert!(tiercel_state::AlertSink::flush(&*history));
         assert_eq!(history.stats().totals.records, before.accepted);
     });
 }
 
-/// Each node sends the largest backlog, of 600 entries in four messages. Meanwhile, another node sends
-/// one alert after the other. The times are only printed.
+/// Each node sends the maximum backlog of 600 entries in four messages, while another node sends a
+/// steady stream of alerts. Timings are printed but not asserted.
 #[test]
-fn alerts_pass_the_activity_of_a_thousand_incidents() {
+fn alerts_overtake_activity_from_a_thousand_incidents() {
     const NODES: usize = 1_000;
     const MESSAGES: u32 = 4;
 
     run(async {
         let fleet = Fleet::start(3).await;
         let mut agents = fleet.connect(NODES + 1).await;
-        let mut alerting = agents.pop().unwrap();
+        let mut alerting_agent = agents.pop().unwrap();
         let host = OriginFields::default();
         stream::iter(&mut agents)
-            .for_each_concurrent(64, |agent| warn(agent, &host))
+            .for_each_concurrent(64, |agent| send_warning(agent, &host))
             .await;
 
         let backlog = async |agent: &mut Agent| {
@@ -422,20 +434,24 @@ fn alerts_pass_the_activity_of_a_thousand_incidents() {
                     )
                 };
                 let entries = numbers.map(|number| exec(number, command(number as usize)));
-                assert_eq!(send(agent, &host, entries.collect()).await, Outcome::Stored);
+                assert_eq!(
+                    send_activity(agent, &host, entries.collect()).await,
+                    Outcome::Stored
+                );
             }
         };
-        let cluster = &fleet.bench.node(1).cluster;
+        let cluster = &fleet.harness.member(1).cluster;
         let stored = || cluster.read(|state| state.counters().activity);
         let total = NODES as u64 * u64::from(MESSAGES);
 
-        // Each pair is the delay of an ack, and the messages of activity that were stored meanwhile.
+        // For each alert, record the ack latency and the number of activity messages stored while
+        // it waited.
         let alerts = async {
             let mut waits = Vec::new();
             while stored() < total {
                 let (sequence, before, sent_at) =
                     (waits.len() as u64 + 1, stored(), Instant::now());
-                if alerting.send(sequence, &["Miner"]).await == Answer::Ack(sequence) {
+                if alerting_agent.send(sequence, &["Miner"]).await == BatchResponse::Ack(sequence) {
                     waits.push((sent_at.elapsed(), stored() - before));
                 }
                 tokio::time::sleep(Duration::from_millis(50)).await;
@@ -446,18 +462,17 @@ fn alerts_pass_the_activity_of_a_thousand_incidents() {
         let (_, mut waits) = tokio::join!(join_all(agents.iter_mut().map(backlog)), alerts);
 
         waits.sort_unstable();
-        let passed_by = waits.iter().map(|(_, messages)| *messages).max().unwrap();
+        let overtaken_by = waits.iter().map(|(_, messages)| *messages).max().unwrap();
         println!(
-            "{total} messages in {:.1?}; {} alerts meanwhile, acked after {:.1?} (median) and {:.1?} (at most), \
-             during which at most {passed_by} messages were stored",
+            "{total} messages in {:.1?}; {} concurrent alerts with ack latency {:.1?} median, \
+             {:.1?} max; at most {overtaken_by} messages stored ahead of an alert",
             started.elapsed(),
             waits.len(),
             waits[waits.len() / 2].0,
             waits[waits.len() - 1].0,
         );
 
-        // Alerts must overtake activity. If messages were stored in the order of their arrival, an
-        // alert would wait behind about one message of activity from each node.
-        assert!(passed_by < NODES as u64 / 2, "{passed_by}");
+        // With FIFO ordering, an alert would wait behind about one activity message per node.
+        assert!(overtaken_by < NODES as u64 / 2, "{overtaken_by}");
     });
 }

@@ -1,4 +1,4 @@
-//! An agent whose messages each test chooses.
+//! A fake agent that tests drive message by message.
 
 use std::time::Duration;
 
@@ -10,26 +10,25 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Streaming;
 
-use crate::bench::Bench;
+use crate::harness::Harness;
 
 /// A connected agent.
 pub(crate) struct Agent {
     requests: mpsc::Sender<v1::ForwardRequest>,
     responses: Streaming<v1::ForwardResponse>,
     spool: [u8; 16],
-    /// If set, each batch says that it is from an earlier run of the agent, and that this was the
-    /// last sequence of that run.
+    /// If set, batches are marked as coming from a previous run that ended at this sequence number.
     pub(crate) final_sequence: Option<u64>,
-    /// The members of the cluster, as last received.
+    /// The most recently received member list.
     pub(crate) members: v1::Members,
 }
 
-/// Response of the cluster to a batch.
+/// The cluster's response to a batch.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Answer {
-    /// A quorum has stored all items up to this sequence.
+pub(crate) enum BatchResponse {
+    /// A quorum has stored all items up to this sequence number.
     Ack(u64),
-    /// The agent must retry from the sequence `expected`.
+    /// The agent must retry from sequence number `expected`.
     Retry {
         expected: u64,
         leader: String,
@@ -38,20 +37,20 @@ pub(crate) enum Answer {
 }
 
 impl Agent {
-    /// Connects to a node with a certificate of this name, which also identifies the spool.
+    /// Connects to a member using a certificate for `name`, which also determines the spool ID.
     pub(crate) async fn connect(
-        bench: &Bench,
-        node: u64,
+        harness: &Harness,
+        member: u64,
         name: &str,
     ) -> Result<Self, tonic::Status> {
-        let tls = ClientTls::new(&bench.credentials(Role::Agent, name));
+        let tls = ClientTls::new(&harness.credentials(Role::Agent, name));
         let channel = tls
-            .connect(bench.ingest_address(node), None)
+            .connect(harness.ingest_address(member), None)
             .await
             .map_err(|error| tonic::Status::unavailable(error.to_string()))?;
 
-        // The stream begins with a `Hello`. The spool ID is the name, padded with zeros, so an
-        // agent that connects again under its name continues its sequences.
+        // The stream starts with a `Hello`. The spool ID is the zero-padded name, so an agent that
+        // reconnects under the same name resumes its sequence numbers.
         let (requests, stream) = mpsc::channel(64);
         let mut spool = [0; 16];
         spool[..name.len()].copy_from_slice(name.as_bytes());
@@ -77,10 +76,10 @@ impl Agent {
         })
     }
 
-    /// Sends alerts with consecutive sequences and returns the response.
-    pub(crate) async fn send(&mut self, first: u64, rules: &[&str]) -> Answer {
+    /// Sends alerts with consecutive sequence numbers and returns the response.
+    pub(crate) async fn send(&mut self, first: u64, rules: &[&str]) -> BatchResponse {
         self.submit(first, rules).await;
-        self.answer().await
+        self.batch_response().await
     }
 
     /// Sends alerts without waiting for the response.
@@ -91,7 +90,7 @@ impl Agent {
         self.submit_items(first, items.collect()).await;
     }
 
-    /// Sends a batch of any items.
+    /// Sends a batch of arbitrary items.
     pub(crate) async fn submit_items(&mut self, first_sequence: u64, items: Vec<v1::Item>) {
         let spool_id = self.spool.to_vec().into();
         let batch = v1::Batch {
@@ -109,13 +108,13 @@ impl Agent {
         self.requests.send(request).await.unwrap();
     }
 
-    /// Waits for the next response.
-    pub(crate) async fn answer(&mut self) -> Answer {
-        self.try_answer().await.unwrap()
+    /// Waits for the next batch response.
+    pub(crate) async fn batch_response(&mut self) -> BatchResponse {
+        self.try_batch_response().await.unwrap()
     }
 
-    /// Introduces the agent as running on the machine with this boot ID.
-    pub(crate) async fn boot(&self, boot_id: &str) {
+    /// Sends a `Hello` with the given boot ID.
+    pub(crate) async fn send_hello(&self, boot_id: &str) {
         let hello = v1::Hello {
             boot_id: boot_id.to_owned(),
             spool_id: vec![1; 16].into(),
@@ -129,14 +128,14 @@ impl Agent {
             .unwrap();
     }
 
-    /// Sends any message. The node may have ended the stream already.
+    /// Sends an arbitrary message, ignoring the error if the member already closed the stream.
     pub(crate) async fn request(&self, kind: v1::forward_request::Kind) {
         let request = v1::ForwardRequest { kind: Some(kind) };
         drop(self.requests.send(request).await);
     }
 
     /// Sends a heartbeat.
-    pub(crate) async fn beat(&self) {
+    pub(crate) async fn send_heartbeat(&self) {
         let heartbeat = v1::Heartbeat {
             capabilities: vec!["io_uring=failed".to_owned()],
             ..v1::Heartbeat::default()
@@ -148,7 +147,7 @@ impl Agent {
             .unwrap();
     }
 
-    /// Reports the digest of rules in a heartbeat.
+    /// Sends a heartbeat with the given rules digest.
     pub(crate) async fn report_rules(&self, sha256: &str) {
         let heartbeat = v1::Heartbeat {
             rules_sha256: sha256.to_owned(),
@@ -161,7 +160,7 @@ impl Agent {
             .unwrap();
     }
 
-    /// Reports the digest of rules, and sends them when they are requested.
+    /// Reports a rules digest, and uploads the rules when the member requests them.
     pub(crate) async fn send_rules(&mut self, sha256: &str, description: &[u8]) {
         let heartbeat = v1::Heartbeat {
             rules_sha256: sha256.to_owned(),
@@ -183,16 +182,15 @@ impl Agent {
             .unwrap();
     }
 
-    /// Announces a clean shutdown, and waits until the node ends the stream.
-    pub(crate) async fn leave(mut self) {
+    /// Announces a clean shutdown and waits for the member to close the stream.
+    pub(crate) async fn shut_down(mut self) {
         let kind = v1::forward_request::Kind::Goodbye(v1::Goodbye {});
         self.request(kind).await;
         drop(std::mem::replace(&mut self.requests, mpsc::channel(1).0));
         while let Ok(Some(_)) = self.responses.message().await {}
     }
 
-    /// Waits until the node has reported a member with this address, which it does without a
-    /// request.
+    /// Waits for the cluster to push a member list that includes `address`.
     pub(crate) async fn wait_for_member(&mut self, address: &str) {
         while !self
             .members
@@ -201,26 +199,28 @@ impl Agent {
             .any(|member| member == address)
         {
             let response = self.response().await.unwrap();
-            let v1::forward_response::Kind::Members(notified) = response else {
-                panic!("answered {response:?}")
+            let v1::forward_response::Kind::Members(members) = response else {
+                panic!("unexpected response: {response:?}")
             };
-            self.members = notified;
+            self.members = members;
         }
     }
 
-    /// Waits for the next response, or for the end of the stream.
-    pub(crate) async fn try_answer(&mut self) -> Result<Answer, String> {
+    /// Waits for the next batch response, and fails if the stream closes first.
+    pub(crate) async fn try_batch_response(&mut self) -> Result<BatchResponse, String> {
         loop {
             match self.response().await? {
-                v1::forward_response::Kind::Ack(ack) => return Ok(Answer::Ack(ack.sequence)),
+                v1::forward_response::Kind::Ack(ack) => {
+                    return Ok(BatchResponse::Ack(ack.sequence));
+                }
                 v1::forward_response::Kind::Retry(retry) => {
-                    return Ok(Answer::Retry {
+                    return Ok(BatchResponse::Retry {
                         expected: retry.expected_sequence,
                         leader: retry.leader_address,
                         reason: retry.reason,
                     });
                 }
-                v1::forward_response::Kind::Members(notified) => self.members = notified,
+                v1::forward_response::Kind::Members(members) => self.members = members,
                 v1::forward_response::Kind::SendRules(_)
                 | v1::forward_response::Kind::UseBundle(_)
                 | v1::forward_response::Kind::ActivityAck(_)
@@ -229,12 +229,12 @@ impl Agent {
         }
     }
 
-    /// Waits for the next message of the node, whatever its kind.
+    /// Waits for the next message of any kind.
     pub(crate) async fn response(&mut self) -> Result<v1::forward_response::Kind, String> {
         let response =
             tokio::time::timeout(Duration::from_secs(30), self.responses.message()).await;
         let response = response
-            .map_err(|_| "no answer".to_owned())?
+            .map_err(|_| "timed out waiting for a response".to_owned())?
             .map_err(|status| status.message().to_owned())?;
         response
             .and_then(|response| response.kind)

@@ -1,4 +1,5 @@
-//! Agents that go offline, stop and return, whichever node received their heartbeats.
+//! Tests for agents that go offline, stop and reconnect, regardless of which member receives their
+//! heartbeats.
 
 use std::time::Duration;
 
@@ -7,21 +8,22 @@ use tiercel_aggregator::ingest::MemorySpool;
 use tiercel_state::{AgentState, Content};
 
 use crate::agent::Agent;
-use crate::bench::{Bench, run, wait_until};
+use crate::harness::{Harness, run, wait_until};
 use crate::receiver::Receiver;
 
-/// Long enough that an agent with five heartbeats per second stays connected on a busy machine.
+/// Long enough that an agent sending five heartbeats per second stays connected on a busy machine.
 const OFFLINE_AFTER: Duration = Duration::from_secs(6);
 
-fn state(bench: &Bench, node: u64, agent: &str) -> Option<AgentState> {
-    bench
-        .node(node)
+fn state(harness: &Harness, member: u64, agent: &str) -> Option<AgentState> {
+    harness
+        .member(member)
         .cluster
         .read(|state| state.agents().get(agent).map(|agent| agent.state))
 }
 
-/// Returns the notifications about agents: the end of the rule name, and the agent.
-fn notified(receiver: &Receiver) -> Vec<String> {
+/// Returns the agent notifications as sorted `EVENT AGENT` strings, where `EVENT` is the last word
+/// of the rule name.
+fn agent_events(receiver: &Receiver) -> Vec<String> {
     let describe = |content: &Content| match content {
         Content::Finding(finding) => {
             format!(
@@ -34,29 +36,27 @@ fn notified(receiver: &Receiver) -> Vec<String> {
             panic!("expected a single finding: {content:?}")
         }
     };
-    let mut notified: Vec<_> = receiver
-        .seen()
+    let mut events: Vec<_> = receiver
+        .received()
         .iter()
-        .map(|seen| describe(&seen.content))
+        .map(|notification| describe(&notification.content))
         .collect();
-    notified.sort();
-    notified.dedup();
-    notified
+    events.sort();
+    events.dedup();
+    events
 }
 
-/// The leader reports an agent that vanishes, stops or returns, at whichever member it is
-/// connected. It does not report an agent as long as that agent sends heartbeats.
 #[test]
 fn only_agents_without_heartbeats_are_reported() {
     run(async {
-        let mut bench = Bench::new(3);
-        bench.offline_after = OFFLINE_AFTER;
+        let mut harness = Harness::new(3);
+        harness.offline_after = OFFLINE_AFTER;
         let receiver = Receiver::default();
-        for id in bench.ids() {
-            bench.start_with(id, receiver.receivers()).await;
+        for id in harness.ids() {
+            harness.start_with(id, receiver.receivers()).await;
         }
-        let leader = bench.settle().await;
-        let [one, other] = bench
+        let leader = harness.settle().await;
+        let [follower_a, follower_b] = harness
             .ids()
             .into_iter()
             .filter(|id| *id != leader)
@@ -65,53 +65,58 @@ fn only_agents_without_heartbeats_are_reported() {
             panic!()
         };
 
-        // Three agents connect to different members: the followers `one` and `other`, and the
-        // leader. `beat` sends a heartbeat, and only `alive` keeps sending them.
-        let alive = Agent::connect(&bench, one, "alive").await.unwrap();
-        let beating = actix::spawn(async move {
+        // Three agents connect to different members. Only `alive` keeps sending heartbeats.
+        let alive = Agent::connect(&harness, follower_a, "alive").await.unwrap();
+        let heartbeats = actix::spawn(async move {
             loop {
-                alive.beat().await;
+                alive.send_heartbeat().await;
                 tokio::time::sleep(Duration::from_millis(200)).await;
             }
         });
-        let killed = Agent::connect(&bench, other, "killed").await.unwrap();
-        let stopped = Agent::connect(&bench, leader, "stopped").await.unwrap();
-        killed.beat().await;
-        stopped.beat().await;
+        let killed = Agent::connect(&harness, follower_b, "killed")
+            .await
+            .unwrap();
+        let stopped = Agent::connect(&harness, leader, "stopped").await.unwrap();
+        killed.send_heartbeat().await;
+        stopped.send_heartbeat().await;
         for name in ["alive", "killed", "stopped"] {
-            let is_listed =
-                || (state(&bench, other, name) == Some(AgentState::Connected)).then_some(());
-            wait_until("all nodes to list the agent", is_listed).await;
+            let is_connected =
+                || (state(&harness, follower_b, name) == Some(AgentState::Connected)).then_some(());
+            wait_until("the agent to register", is_connected).await;
         }
 
-        // `killed` vanishes, and `stopped` says goodbye. `notified` returns a sorted list of "EVENT
-        // AGENT": "offline killed" means that the agent `killed` was reported as offline.
+        // `killed` disappears, and `stopped` shuts down cleanly.
         drop(killed);
-        stopped.leave().await;
+        stopped.shut_down().await;
 
         let expected = ["offline killed", "stopped stopped"];
-        wait_until("both to be notified", || {
-            (notified(&receiver) == expected).then_some(())
+        wait_until("both notifications", || {
+            (agent_events(&receiver) == expected).then_some(())
         })
         .await;
-        assert_eq!(state(&bench, leader, "alive"), Some(AgentState::Connected));
-        assert_eq!(state(&bench, leader, "killed"), Some(AgentState::Offline));
+        assert_eq!(
+            state(&harness, leader, "alive"),
+            Some(AgentState::Connected)
+        );
+        assert_eq!(state(&harness, leader, "killed"), Some(AgentState::Offline));
 
-        // The leader fails, and `killed` returns. The next leader knows from the replicated state
-        // that this agent was offline, so it reports the agent as online.
-        bench.kill(leader);
-        let killed = Agent::connect(&bench, other, "killed").await.unwrap();
-        killed.beat().await;
+        // The leader fails, and `killed` reconnects. The replicated state shows that the agent was
+        // offline, so the new leader reports it as back online.
+        harness.kill(leader);
+        let killed = Agent::connect(&harness, follower_b, "killed")
+            .await
+            .unwrap();
+        killed.send_heartbeat().await;
         let expected = ["offline killed", "online killed", "stopped stopped"];
-        wait_until("the return to be notified", || {
-            (notified(&receiver) == expected).then_some(())
+        wait_until("the online notification", || {
+            (agent_events(&receiver) == expected).then_some(())
         })
         .await;
 
-        // The new leader also notices when the heartbeats of `alive` end.
-        beating.abort();
-        wait_until("the new leader to miss one", || {
-            notified(&receiver)
+        // The new leader also notices when `alive` stops sending heartbeats.
+        heartbeats.abort();
+        wait_until("the new leader to report the agent as offline", || {
+            agent_events(&receiver)
                 .contains(&"offline alive".to_owned())
                 .then_some(())
         })
@@ -120,25 +125,25 @@ fn only_agents_without_heartbeats_are_reported() {
 }
 
 #[test]
-fn agent_that_restarts_with_other_rules_is_reported() {
+fn rule_drift_after_restart_is_reported() {
     run(async {
-        let (mut bench, receiver) = (Bench::new(1), Receiver::default());
-        for id in bench.ids() {
-            bench.start_with(id, receiver.receivers()).await;
+        let (mut harness, receiver) = (Harness::new(1), Receiver::default());
+        for id in harness.ids() {
+            harness.start_with(id, receiver.receivers()).await;
         }
-        let id = bench.settle().await;
-        let node = bench.node(id);
-        let parser = node.submitter.parser().clone();
-        let spool = MemorySpool::start(node.submitter.clone());
+        let id = harness.settle().await;
+        let member = harness.member(id);
+        let parser = member.submitter.parser().clone();
+        let spool = MemorySpool::start(member.submitter.clone());
 
-        // Start the task that reports an agent if its rules stay unique for longer than `grace`.
+        // Start the task that reports an agent whose rules match no other agent's for longer than
+        // `grace`.
         let grace = Duration::from_millis(300);
         let stop = tokio_util::sync::CancellationToken::new();
-        report_rule_drift(node.cluster.clone(), parser, spool, grace, stop);
+        report_rule_drift(member.cluster.clone(), parser, spool, grace, stop);
 
-        // The three web agents share their rules. The database has always had its own, which must
-        // not be reported. `report_rules` sends a heartbeat with this text as the digest of the
-        // rules.
+        // The three web agents run the same rules. The database agent has always had its own, so it
+        // must not be reported.
         let mut agents = Vec::new();
         for (name, rules) in [
             ("database", "own"),
@@ -146,41 +151,39 @@ fn agent_that_restarts_with_other_rules_is_reported() {
             ("web-2", "web"),
             ("web-3", "web"),
         ] {
-            let agent = Agent::connect(&bench, id, name).await.unwrap();
+            let agent = Agent::connect(&harness, id, name).await.unwrap();
             agent.report_rules(rules).await;
             agents.push(agent);
         }
-        wait_until("the agents to be listed", || state(&bench, id, "web-3")).await;
+        wait_until("the agents to register", || state(&harness, id, "web-3")).await;
 
-        // web-3 restarts with other rules. The only notification must be that its rules differ.
-        // `notified` writes that as "differ web-3": the last word of the alert's rule, and the
-        // agent.
-        agents.pop().unwrap().leave().await;
+        // web-3 restarts with different rules, which must trigger the only notification.
+        agents.pop().unwrap().shut_down().await;
         wait_until("the shutdown", || {
-            state(&bench, id, "web-3").filter(|state| *state == AgentState::Stopped)
+            state(&harness, id, "web-3").filter(|state| *state == AgentState::Stopped)
         })
         .await;
-        let restarted = Agent::connect(&bench, id, "web-3").await.unwrap();
+        let restarted = Agent::connect(&harness, id, "web-3").await.unwrap();
         restarted.report_rules("harmless").await;
         wait_until("the notification", || {
-            (notified(&receiver) == ["differ web-3"]).then_some(())
+            (agent_events(&receiver) == ["differ web-3"]).then_some(())
         })
         .await;
     });
 }
 
 #[test]
-fn rules_of_an_agent_reach_every_member() {
+fn agent_rules_are_replicated_to_every_member() {
     run(async {
-        let mut bench = Bench::new(3);
-        bench.start_all().await;
-        let leader = bench.leader().await;
-        let follower = bench.ids().into_iter().find(|id| *id != leader).unwrap();
-        let mut agent = Agent::connect(&bench, follower, "web-1").await.unwrap();
+        let mut harness = Harness::new(3);
+        harness.start_all().await;
+        let leader = harness.leader().await;
+        let follower = harness.ids().into_iter().find(|id| *id != leader).unwrap();
+        let mut agent = Agent::connect(&harness, follower, "web-1").await.unwrap();
         agent.send_rules("abc", b"rules").await;
-        for id in bench.ids() {
+        for id in harness.ids() {
             let stored = || {
-                bench.node(id).cluster.read(|state| {
+                harness.member(id).cluster.read(|state| {
                     state
                         .rule_sets()
                         .get(&tiercel_proto::description_sha256(b"rules"))

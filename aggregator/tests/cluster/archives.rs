@@ -1,4 +1,4 @@
-//! Archives store every accepted alert, despite failures of nodes and of the archive.
+//! Checks that archives store every accepted alert despite member and archive failures.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
@@ -12,11 +12,11 @@ use tiercel_raft::{Operation, SnapshotTriggers};
 use tiercel_state::ArchiveAlert;
 use tiercel_state::{AlertSink as _, ArchiveCursor};
 
-use crate::agent::{Agent, Answer};
-use crate::bench::{Bench, ada, run, wait_until};
+use crate::agent::{Agent, BatchResponse};
+use crate::harness::{Harness, ada, run, wait_until};
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-enum Behaviour {
+enum Behavior {
     #[default]
     Fail,
     /// Store a batch, but never respond.
@@ -25,16 +25,16 @@ enum Behaviour {
 }
 
 #[derive(Debug, Default)]
-struct Content {
-    behaviour: Behaviour,
+struct ArchiveState {
+    behavior: Behavior,
     requests: usize,
-    /// How often each alert was stored.
+    /// How many times each alert was stored.
     stored: BTreeMap<String, usize>,
 }
 
-/// The same service for all members.
+/// A fake archive shared by all members.
 #[derive(Debug, Clone, Default)]
-struct TestArchive(Arc<Mutex<Content>>);
+struct TestArchive(Arc<Mutex<ArchiveState>>);
 
 impl TestArchive {
     fn receivers(&self) -> Receivers {
@@ -43,10 +43,10 @@ impl TestArchive {
         receivers
     }
 
-    fn set(&self, behaviour: Behaviour) {
-        let mut content = self.0.lock().unwrap();
-        content.behaviour = behaviour;
-        content.requests = 0;
+    fn reset_to(&self, behavior: Behavior) {
+        let mut state = self.0.lock().unwrap();
+        state.behavior = behavior;
+        state.requests = 0;
     }
 
     fn requests(&self) -> usize {
@@ -69,29 +69,23 @@ impl Receiver for TestArchive {
 }
 
 impl Archive for TestArchive {
-    /// Counts the request, and how often each alert was stored. With `Fail` nothing is stored. With
-    /// `Hang` the alerts are stored, but no response comes. An empty list means that no alert was
-    /// rejected.
     fn store<'a>(
         &'a self,
         alerts: &'a [ArchiveAlert],
     ) -> BoxFuture<'a, Result<Vec<RejectedAlert>, DeliveryError>> {
         async move {
-            let behaviour = {
-                let mut content = self.0.lock().unwrap();
-                content.requests += 1;
-                if content.behaviour != Behaviour::Fail {
+            let behavior = {
+                let mut state = self.0.lock().unwrap();
+                state.requests += 1;
+                if state.behavior != Behavior::Fail {
                     for alert in alerts {
-                        *content
-                            .stored
-                            .entry(alert.alert_id.to_string())
-                            .or_default() += 1;
+                        *state.stored.entry(alert.alert_id.to_string()).or_default() += 1;
                     }
                 }
-                content.behaviour
+                state.behavior
             };
-            match behaviour {
-                Behaviour::Fail => {
+            match behavior {
+                Behavior::Fail => {
                     let source = anyhow::anyhow!("connection refused");
                     Err(DeliveryError::Retryable {
                         after: None,
@@ -99,59 +93,57 @@ impl Archive for TestArchive {
                         source,
                     })
                 }
-                Behaviour::Hang => std::future::pending().await,
-                Behaviour::Store => Ok(Vec::new()),
+                Behavior::Hang => std::future::pending().await,
+                Behavior::Store => Ok(Vec::new()),
             }
         }
         .boxed()
     }
 }
 
-/// All members share one fake archive, which counts how often it has stored each alert. `send`
-/// takes the first sequence and the rule of each alert, and `Ack` has the last stored sequence.
 #[test]
-fn archive_has_every_alert_after_an_outage_and_a_failed_leader() {
+fn archive_has_every_alert_after_outage_and_failover() {
     run(async {
-        let mut bench = Bench::new(3);
+        let mut harness = Harness::new(3);
         let archive = TestArchive::default();
-        for id in bench.ids() {
-            bench.start_with(id, archive.receivers()).await;
+        for id in harness.ids() {
+            harness.start_with(id, archive.receivers()).await;
         }
-        let leader = bench.leader().await;
-        let mut agent = Agent::connect(&bench, leader, "web-1").await.unwrap();
+        let leader = harness.leader().await;
+        let mut agent = Agent::connect(&harness, leader, "web-1").await.unwrap();
 
-        // The archive is down at first, and gets all 20 alerts when it is back. 19 of them are
-        // duplicates, which archives receive too. `set` also resets the count of requests.
-        assert_eq!(agent.send(1, &["shell"; 20]).await, Answer::Ack(20));
+        // The archive starts out down and gets all 20 alerts once it recovers, including the 19
+        // duplicates.
+        assert_eq!(agent.send(1, &["shell"; 20]).await, BatchResponse::Ack(20));
         wait_until("a failed attempt", || {
             (archive.requests() > 0).then_some(())
         })
         .await;
-        archive.set(Behaviour::Store);
+        archive.reset_to(Behavior::Store);
         wait_until("the archive to catch up", || {
             (archive.stored().len() == 20).then_some(())
         })
         .await;
 
-        // The archive stores the next 10 alerts but never responds, and the leader fails. The next
-        // leader has to send these 10 again.
-        archive.set(Behaviour::Hang);
-        assert_eq!(agent.send(21, &["read"; 10]).await, Answer::Ack(30));
-        wait_until("a batch without response", || {
+        // The archive stores the next 10 alerts but never responds, and the leader fails. The new
+        // leader has to resend them.
+        archive.reset_to(Behavior::Hang);
+        assert_eq!(agent.send(21, &["read"; 10]).await, BatchResponse::Ack(30));
+        wait_until("the batch that hangs", || {
             (archive.requests() > 0).then_some(())
         })
         .await;
-        bench.kill(leader);
-        archive.set(Behaviour::Store);
-        let next = bench.leader().await;
-        let mut agent = Agent::connect(&bench, next, "web-1").await.unwrap();
-        assert_eq!(agent.send(31, &["write"; 10]).await, Answer::Ack(40));
+        harness.kill(leader);
+        archive.reset_to(Behavior::Store);
+        let new_leader = harness.leader().await;
+        let mut agent = Agent::connect(&harness, new_leader, "web-1").await.unwrap();
+        assert_eq!(agent.send(31, &["write"; 10]).await, BatchResponse::Ack(40));
 
-        // Wait until the cursor of the archive, whose name is "audit", has passed all 40 alerts.
-        // None was missed, and only the 10 without a response may have been stored twice.
+        // Wait for the archive's cursor to pass all 40 alerts. None may be missed, and only the 10
+        // unconfirmed alerts may be stored twice.
         let progress = wait_until("the cursor", || {
-            let progress = bench
-                .node(next)
+            let progress = harness
+                .member(new_leader)
                 .cluster
                 .read(|state| state.archives().get("audit").copied());
             progress.filter(|progress| progress.lag(40) == 0)
@@ -161,19 +153,19 @@ fn archive_has_every_alert_after_an_outage_and_a_failed_leader() {
         let stored = archive.stored();
         assert_eq!(stored.len(), 40);
         assert!(
-            stored.values().filter(|times| **times > 1).count() <= 10,
-            "only one batch is repeated: {stored:?}"
+            stored.values().filter(|count| **count > 1).count() <= 10,
+            "at most one batch should be resent: {stored:?}"
         );
     });
 }
 
-/// The log keeps nothing after a snapshot, so each new member has only what it copies from the
-/// others. No alert may be lost on the way: when the archive is back, after all three original
-/// members are gone, it must still get every alert.
+/// The log is purged after every snapshot, so new members must copy the history from their peers.
+/// The archive must still get every alert when it recovers, even though all three original members
+/// are gone by then.
 #[test]
 fn all_members_are_replaced_under_load_while_the_archive_is_down() {
     run(async {
-        let mut bench = Bench::new(3).with_triggers(SnapshotTriggers {
+        let mut harness = Harness::new(3).with_triggers(SnapshotTriggers {
             entries: 10,
             bytes: u64::MAX,
             bytes_kept: 0,
@@ -181,22 +173,22 @@ fn all_members_are_replaced_under_load_while_the_archive_is_down() {
 
         // The fake archive fails all requests until it is set to `Store`.
         let archive = TestArchive::default();
-        for id in bench.ids() {
-            bench.start_with(id, archive.receivers()).await;
+        for id in harness.ids() {
+            harness.start_with(id, archive.receivers()).await;
         }
 
-        // Each round replaces the oldest member while an agent sends batches of 20 alerts. `acked`
-        // counts the acked alerts, so it is also the last sequence. `stats` describes the history
-        // of a member, in which each alert is one record.
+        // Each round replaces the oldest member while an agent sends batches of 20 alerts.
         let (mut members, mut acked) = (vec![1, 2, 3], 0);
-        let stats = |bench: &Bench, id| bench.node(id).history.as_ref().unwrap().stats();
+        let stats = |harness: &Harness, id| harness.member(id).history.as_ref().unwrap().stats();
         for _ in 0..3 {
-            let (leader, old) = (bench.settle().await, members.remove(0));
-            let mut agent = Agent::connect(&bench, members[0], "web-1").await.unwrap();
+            let (leader, old) = (harness.settle().await, members.remove(0));
+            let mut agent = Agent::connect(&harness, members[0], "web-1").await.unwrap();
             let mut send = async |batches| {
                 for _ in 0..batches {
-                    // While there is no leader, the agent is told to send again.
-                    while agent.send(acked + 1, &["shell"; 20]).await != Answer::Ack(acked + 20) {
+                    // Retry while there is no leader.
+                    while agent.send(acked + 1, &["shell"; 20]).await
+                        != BatchResponse::Ack(acked + 20)
+                    {
                         tokio::time::sleep(Duration::from_millis(100)).await;
                     }
                     acked += 20;
@@ -206,12 +198,19 @@ fn all_members_are_replaced_under_load_while_the_archive_is_down() {
 
             // Send enough batches for a snapshot, and keep sending during the replacement.
             send(35).await;
-            assert!(bench.node(leader).cluster.status().snapshot_index.is_some());
-            bench.kill(old);
+            assert!(
+                harness
+                    .member(leader)
+                    .cluster
+                    .status()
+                    .snapshot_index
+                    .is_some()
+            );
+            harness.kill(old);
             let replace = async {
-                bench.leader().await;
-                let new = bench.add_with(members[0], archive.receivers()).await;
-                bench
+                harness.leader().await;
+                let new = harness.add_with(members[0], archive.receivers()).await;
+                harness
                     .operate(
                         members[0],
                         Operation::Replace {
@@ -225,26 +224,25 @@ fn all_members_are_replaced_under_load_while_the_archive_is_down() {
             };
             let (new, ()) = tokio::join!(replace, send(20));
 
-            // The new member must get all alerts, including those that the log no longer has.
+            // The new member must get all alerts, including those purged from the log.
             members.push(new);
-            wait_until("the copy", || {
-                (stats(&bench, new).totals.records == acked).then_some(())
+            wait_until("the history to be copied", || {
+                (stats(&harness, new).totals.records == acked).then_some(())
             })
             .await;
 
-            // `dropped_records` counts the alerts whose log entries the member never had.
             assert!(
-                stats(&bench, new).dropped_records > 0,
-                "the log should have lacked some alerts"
+                stats(&harness, new).dropped_records > 0,
+                "some alerts should have been purged from the log"
             );
         }
 
-        // When the archive is back, it gets every alert exactly once.
-        archive.set(Behaviour::Store);
-        let leader = bench.leader().await;
+        // Once the archive recovers, it gets every alert exactly once.
+        archive.reset_to(Behavior::Store);
+        let leader = harness.leader().await;
         let progress = || {
-            bench
-                .node(leader)
+            harness
+                .member(leader)
                 .cluster
                 .read(|state| state.archives().get("audit").copied())
         };
@@ -255,76 +253,78 @@ fn all_members_are_replaced_under_load_while_the_archive_is_down() {
         let stored = archive.stored();
         assert!(stored.len() as u64 == acked && stored.values().all(|count| *count == 1));
 
-        // The history of each new member has the same alerts as the archive.
+        // Each new member's history has the same alerts as the archive.
         for id in members {
-            let has_all = || (stats(&bench, id).totals.records >= acked).then_some(());
+            let has_all = || (stats(&harness, id).totals.records >= acked).then_some(());
             wait_until("the member to store the last alerts", has_all).await;
-            let history = bench.node(id).history.as_ref().unwrap().backend();
+            let history = harness.member(id).history.as_ref().unwrap().backend();
 
-            // Read the IDs of all alerts, page by page.
-            let (mut query, mut found) = (
+            // Page through all alert IDs.
+            let (mut query, mut alert_ids) = (
                 Query {
                     limit: 500,
                     ..Query::default()
                 },
                 Vec::new(),
             );
-            while found.is_empty() || query.cursor.is_some() {
+            while alert_ids.is_empty() || query.cursor.is_some() {
                 let page = history.query(&query).unwrap();
                 assert_eq!(page.missing, None);
-                found.extend(page.alerts.iter().map(|alert| alert.alert_id.to_string()));
+                alert_ids.extend(page.alerts.iter().map(|alert| alert.alert_id.to_string()));
                 query.cursor = page.next_cursor;
             }
-            found.sort();
+            alert_ids.sort();
             assert!(
-                found.iter().eq(stored.keys()),
-                "node {id} has {} of {acked} alerts",
-                found.len()
+                alert_ids.iter().eq(stored.keys()),
+                "member {id} has {} of {acked} alerts",
+                alert_ids.len()
             );
         }
     });
 }
 
-/// A member cannot be removed while it has alerts that the others lack, whatever has kept the
-/// others from copying them.
+/// A member can't be removed while it has alerts that the others haven't copied, for whatever
+/// reason.
 #[test]
-fn last_member_with_the_whole_history_is_not_removed() {
+fn last_member_with_full_history_cannot_be_removed() {
     run(async {
-        let mut bench = Bench::new(3);
-        for id in bench.ids() {
-            bench
+        let mut harness = Harness::new(3);
+        for id in harness.ids() {
+            harness
                 .start_with(id, TestArchive::default().receivers())
                 .await;
         }
-        let leader = bench.leader().await;
-        let node = bench.ids().into_iter().find(|id| *id != leader).unwrap();
+        let leader = harness.leader().await;
+        let follower = harness.ids().into_iter().find(|id| *id != leader).unwrap();
         let received_at = tiercel_raft::wall_clock();
 
-        // No alert is really sent. `lose` makes the history of a member skip the first `number`
-        // alerts, as a snapshot would, so the member counts them as missing. The log index is made
-        // up: it only has to grow with `number`.
-        let lose = |id, number| {
+        // Instead of sending real alerts, skip a member's history past the first `number` alerts,
+        // as a snapshot would. The log index is arbitrary and only has to increase with `number`.
+        let mark_missing = |id, number| {
             let latest = ArchiveCursor {
                 received_at,
                 log_index: 99 + number,
                 offset: 0,
                 number,
             };
-            bench.node(id).history.as_ref().unwrap().skip_to(latest);
+            harness.member(id).history.as_ref().unwrap().skip_to(latest);
         };
 
-        // The other members lack alerts 1 to 100. The follower `node` must stay, both while it
-        // lacks none of these alerts and while it lacks all but the last.
-        let remove = Operation::Remove { node, force: false };
-        bench
+        // The other members are missing alerts 1 to 100. The follower can't be removed, whether it
+        // has all of them or only the last.
+        let remove = Operation::Remove {
+            member_id: follower,
+            force: false,
+        };
+        harness
             .ids()
             .into_iter()
-            .filter(|id| *id != node)
-            .for_each(|id| lose(id, 100));
+            .filter(|id| *id != follower)
+            .for_each(|id| mark_missing(id, 100));
         for lost in [0, 99] {
-            lose(node, lost);
-            let error = bench
-                .node(leader)
+            mark_missing(follower, lost);
+            let error = harness
+                .member(leader)
                 .cluster
                 .operate(&ada(), remove.clone())
                 .await
@@ -337,8 +337,8 @@ fn last_member_with_the_whole_history_is_not_removed() {
             );
         }
 
-        // Once `node` lacks these alerts too, it may be removed.
-        lose(node, 100);
-        bench.operate(leader, remove).await;
+        // Once the follower is missing the same alerts, it can be removed.
+        mark_missing(follower, 100);
+        harness.operate(leader, remove).await;
     });
 }

@@ -1,4 +1,4 @@
-//! Backups on a schedule.
+//! Tests for scheduled backups.
 
 use std::path::Path;
 use std::time::Duration;
@@ -8,21 +8,21 @@ use tiercel_aggregator_config::{BackupRetention, Schedule};
 use tiercel_raft::verify_backup;
 use tokio_util::sync::CancellationToken;
 
-use crate::bench::{Bench, files, run, wait_until};
+use crate::harness::{Harness, files, run, wait_until};
 
-fn schedule(bench: &Bench, to: &Path) -> CancellationToken {
+fn schedule_backups(harness: &Harness, destination: &Path) -> CancellationToken {
     let stop = CancellationToken::new();
-    for id in bench.ids() {
+    for id in harness.ids() {
         let (interval, keep) = (Duration::from_hours(1), BackupRetention::Newest(2));
         let schedule = Schedule {
             interval,
-            directory: to.to_owned(),
+            directory: destination.to_owned(),
             keep,
             include_history: false,
         };
         backups::start(
-            bench.node(id).cluster.clone(),
-            bench.node(id).history.clone().unwrap(),
+            harness.member(id).cluster.clone(),
+            harness.member(id).history.clone().unwrap(),
             schedule,
             stop.clone(),
         );
@@ -31,54 +31,54 @@ fn schedule(bench: &Bench, to: &Path) -> CancellationToken {
 }
 
 #[test]
-fn one_node_writes_the_backup_that_is_due_and_all_know_of_it() {
+fn one_member_writes_the_backup_and_all_record_it() {
     run(async {
-        let mut bench = Bench::new(3);
-        bench.has_history = true;
-        bench.start_all().await;
-        let folder = tempfile::tempdir().unwrap();
-        let _stop = schedule(&bench, folder.path()).drop_guard();
-        let has_one = |id: &u64| {
-            let records = bench.node(*id).cluster.backup_records();
+        let mut harness = Harness::new(3);
+        harness.has_history = true;
+        harness.start_all().await;
+        let dir = tempfile::tempdir().unwrap();
+        let _stop = schedule_backups(&harness, dir.path()).drop_guard();
+        let has_backup = |id: &u64| {
+            let records = harness.member(*id).cluster.backup_records();
             records.len() == 3 && records.values().any(|record| record.succeeded_at.is_some())
         };
-        wait_until("all to know of a backup", || {
-            bench.ids().iter().all(has_one).then_some(())
+        wait_until("all members to record a backup", || {
+            harness.ids().iter().all(has_backup).then_some(())
         })
         .await;
-        let written = files(folder.path());
-        assert_eq!(written.len(), 1, "{written:?}");
-        verify_backup(&folder.path().join(&written[0])).unwrap();
-        let found = bench.node(1).cluster.check_health().await.warnings;
+        let backup_files = files(dir.path());
+        assert_eq!(backup_files.len(), 1, "{backup_files:?}");
+        verify_backup(&dir.path().join(&backup_files[0])).unwrap();
+        let warnings = harness.member(1).cluster.check_health().await.warnings;
         assert!(
-            !found.iter().any(|warning| warning.contains("backup")),
-            "{found:?}"
+            !warnings.iter().any(|warning| warning.contains("backup")),
+            "{warnings:?}"
         );
     });
 }
 
 #[test]
-fn backup_that_cannot_be_written_causes_a_warning() {
+fn failed_backup_raises_a_warning() {
     run(async {
-        let mut bench = Bench::new(1);
-        bench.has_history = true;
-        bench.start_all().await;
-        let no_folder = tempfile::NamedTempFile::new().unwrap();
-        let _stop = schedule(&bench, no_folder.path()).drop_guard();
+        let mut harness = Harness::new(1);
+        harness.has_history = true;
+        harness.start_all().await;
+        let not_a_dir = tempfile::NamedTempFile::new().unwrap();
+        let _stop = schedule_backups(&harness, not_a_dir.path()).drop_guard();
         let has_failed = || {
-            bench
-                .node(1)
+            harness
+                .member(1)
                 .cluster
                 .backup_records()
                 .values()
                 .any(|record| record.failure.is_some())
         };
         wait_until("a failure", || has_failed().then_some(())).await;
-        let found = bench.node(1).cluster.check_health().await.warnings;
-        let reason = format!(": failed to create {}", no_folder.path().display());
-        let is_expected = |it: &String| {
-            it.starts_with("backups of member 1: failed since ") && it.contains(&reason)
+        let warnings = harness.member(1).cluster.check_health().await.warnings;
+        let reason = format!(": failed to create {}", not_a_dir.path().display());
+        let is_expected = |warning: &String| {
+            warning.starts_with("backups of member 1: failed since ") && warning.contains(&reason)
         };
-        assert!(found.iter().any(is_expected), "{found:?}");
+        assert!(warnings.iter().any(is_expected), "{warnings:?}");
     });
 }

@@ -1,17 +1,17 @@
-//! No message of an agent changes anything about another node.
+//! Checks that nothing an agent sends can affect another node.
 //!
-//! | message | what the intruder tries |
+//! | Message | Attack |
 //! |---|---|
-//! | `Hello` | the spool ID and the boot ID of the victim |
-//! | `Batch` | the next IDs of the victim, for an alert with its host name and for a skipped range |
-//! | `Heartbeat` | the digests of the victim's rules, and a failed component |
-//! | `Rules` | its own advice under these digests |
-//! | `Activity` | to add commands to the incident of the victim |
-//! | `Response` | to answer a request to the victim |
-//! | `Goodbye` | to have the victim listed as stopped |
-//! | `RenewCertificate` | a certificate with the name of the victim |
+//! | `Hello` | Claim the victim's spool ID and boot ID |
+//! | `Batch` | Use the victim's next IDs for a spoofed alert and a skipped range |
+//! | `Heartbeat` | Report the victim's rule digests and a failed component |
+//! | `Rules` | Upload false advice under those digests |
+//! | `Activity` | Add commands to the victim's incident |
+//! | `Response` | Respond to a request meant for the victim |
+//! | `Goodbye` | Get the victim listed as stopped |
+//! | `RenewCertificate` | Obtain a certificate in the victim's name |
 //!
-//! The REST API has one more request, that for joining: see `lifetime::certificates` in `tests/`.
+//! Enrollment uses the REST API and is covered by `lifetime::certificates` in `tests/`.
 
 use rcgen::{CertificateParams, DnType, KeyPair, SanType};
 use tiercel_proto::description_sha256;
@@ -21,31 +21,34 @@ use tiercel_proto::v1::{self};
 use tiercel_state::{AgentState, State};
 use tiercel_tls::{ClientTls, Role};
 
-use crate::agent::{Agent, Answer, alert};
-use crate::bench::{Bench, run, wait_until};
+use crate::agent::{Agent, BatchResponse, alert};
+use crate::harness::{Harness, run, wait_until};
 
-/// The host of the alerts of [`Agent::send`].
+/// The hostname in alerts sent by [`Agent::send`].
 const VICTIM: &str = "web-1";
 
 const VICTIM_RULES: &[u8] = b"true advice";
 
-/// Describes what the state has about the victim: its entry, its rules and its incidents.
-fn about_victim(state: &State) -> String {
+/// Dumps the victim's agent entry, rules and incidents.
+fn dump_victim(state: &State) -> String {
     let agent = state.agents().get(VICTIM).unwrap();
     let rules = state
         .rule_sets()
         .get(&agent.report.rules_description_sha256);
-    let incidents = Vec::from_iter(state.incidents().filter(|it| {
-        let mut hosts = it.places.iter().map(|place| &*place.hostname);
-        &*it.sender.name == VICTIM || hosts.any(|host| host == VICTIM)
+    let incidents = Vec::from_iter(state.incidents().filter(|incident| {
+        let mut hosts = incident
+            .locations
+            .iter()
+            .map(|location| &*location.hostname);
+        &*incident.sender.name == VICTIM || hosts.any(|host| host == VICTIM)
     }));
 
     assert_eq!((incidents.len(), rules.is_some()), (1, true));
     format!("{agent:?}\n{rules:?}\n{incidents:?}")
 }
 
-/// Returns forged messages of every kind that an agent can send on its stream. They use the IDs and
-/// other values of the victim wherever an intruder can copy them.
+/// Returns forged messages of every kind that an agent can send on its stream, using the victim's
+/// IDs and other values wherever an attacker could copy them.
 fn forged_messages() -> Vec<Kind> {
     let mut spool = [0; 16];
     spool[..VICTIM.len()].copy_from_slice(VICTIM.as_bytes());
@@ -108,73 +111,77 @@ fn forged_messages() -> Vec<Kind> {
 }
 
 #[test]
-fn no_message_of_the_stream_changes_another_node() {
+fn forged_messages_do_not_affect_another_node() {
     run(async {
-        let mut bench = Bench::new(1);
-        bench.offline_after = std::time::Duration::from_secs(600);
-        bench.start_all().await;
-        let id = bench.leader().await;
-        let cluster = bench.node(id).cluster.clone();
+        let mut harness = Harness::new(1);
+        harness.offline_after = std::time::Duration::from_secs(600);
+        harness.start_all().await;
+        let id = harness.leader().await;
+        let cluster = harness.member(id).cluster.clone();
 
-        let mut victim = Agent::connect(&bench, id, VICTIM).await.unwrap();
-        victim.boot("victim").await;
+        let mut victim = Agent::connect(&harness, id, VICTIM).await.unwrap();
+        victim.send_hello("victim").await;
         victim.send_rules("abc", VICTIM_RULES).await;
-        assert_eq!(victim.send(1, &["Shell"]).await, Answer::Ack(1));
-        let is_known = |state: &State| {
+        assert_eq!(victim.send(1, &["Shell"]).await, BatchResponse::Ack(1));
+        let is_registered = |state: &State| {
             let digest = &state.agents().get(VICTIM)?.report.rules_description_sha256;
             state.rule_sets().get(digest).map(drop)
         };
-        wait_until("the victim to be known", || cluster.read(is_known)).await;
-        let before = cluster.read(about_victim);
+        wait_until("the victim to be registered", || {
+            cluster.read(is_registered)
+        })
+        .await;
+        let before = cluster.read(dump_victim);
 
-        // Each intruder sends an alert with the host name of the victim, and then the first `count`
-        // forged messages. Once the state shows the intruder as stopped, the cluster has also
-        // processed everything that the intruder sent before its goodbye.
+        // Each attacker sends an alert with the victim's hostname, followed by the first `count`
+        // forged messages. Once the attacker is listed as stopped, everything that it sent before
+        // its goodbye has been processed.
         let messages = forged_messages();
         for count in 1..=messages.len() {
             let name = format!("intruder-{count}");
-            let mut intruder = Agent::connect(&bench, id, &name).await.unwrap();
-            assert_eq!(intruder.send(1, &["Shell"]).await, Answer::Ack(1));
-            intruder.beat().await;
-            let state_of = || cluster.read(|state| state.agents().get(&name).map(|it| it.state));
-            wait_until("the intruder to be listed", state_of).await;
+            let mut attacker = Agent::connect(&harness, id, &name).await.unwrap();
+            assert_eq!(attacker.send(1, &["Shell"]).await, BatchResponse::Ack(1));
+            attacker.send_heartbeat().await;
+            let attacker_state =
+                || cluster.read(|state| state.agents().get(&name).map(|agent| agent.state));
+            wait_until("the attacker to be registered", attacker_state).await;
 
             for message in &messages[..count] {
-                intruder.request(message.clone()).await;
+                attacker.request(message.clone()).await;
             }
-            intruder.leave().await;
-            let has_stopped = || state_of().filter(|state| *state == AgentState::Stopped);
+            attacker.shut_down().await;
+            let has_stopped = || attacker_state().filter(|state| *state == AgentState::Stopped);
             wait_until("the goodbye", has_stopped).await;
 
             let last = &messages[count - 1];
-            assert_eq!(cluster.read(about_victim), before, "after {last:?}");
+            assert_eq!(cluster.read(dump_victim), before, "after {last:?}");
         }
 
-        // The next alert of the victim is stored, and not taken for one that the cluster has.
+        // The victim's next alert is stored, not mistaken for a retransmission.
         let accepted = || cluster.read(|state| state.counters().accepted);
         let accepted_before = accepted();
-        assert_eq!(victim.send(2, &["Miner"]).await, Answer::Ack(2));
+        assert_eq!(victim.send(2, &["Miner"]).await, BatchResponse::Ack(2));
         assert_eq!(accepted(), accepted_before + 1);
     });
 }
 
 #[test]
-fn renewed_certificate_has_the_name_of_the_previous_one() {
+fn renewal_cannot_change_the_certificate_name() {
     run(async {
-        let mut bench = Bench::new(1);
-        bench.start_all().await;
-        let id = bench.leader().await;
+        let mut harness = Harness::new(1);
+        harness.start_all().await;
+        let id = harness.leader().await;
 
-        let mut wanted = CertificateParams::default();
+        let mut params = CertificateParams::default();
         let uri = format!("spiffe://tiercel/agent/{VICTIM}");
-        wanted.subject_alt_names = vec![SanType::URI(uri.try_into().unwrap())];
-        wanted.distinguished_name.push(DnType::CommonName, VICTIM);
-        let signing_request = wanted
+        params.subject_alt_names = vec![SanType::URI(uri.try_into().unwrap())];
+        params.distinguished_name.push(DnType::CommonName, VICTIM);
+        let signing_request = params
             .serialize_request(&KeyPair::generate().unwrap())
             .unwrap();
 
-        let tls = ClientTls::new(&bench.credentials(Role::Agent, "intruder"));
-        let channel = tls.connect(bench.ingest_address(id), None).await.unwrap();
+        let tls = ClientTls::new(&harness.credentials(Role::Agent, "attacker"));
+        let channel = tls.connect(harness.ingest_address(id), None).await.unwrap();
         let request = v1::RenewCertificateRequest {
             signing_request: signing_request.pem().unwrap(),
         };
@@ -188,33 +195,35 @@ fn renewed_certificate_has_the_name_of_the_previous_one() {
         let file = tempfile::NamedTempFile::new().unwrap();
         std::fs::write(&file, renewed.certificate).unwrap();
         let description = format!("{:?}", tiercel_certs::inspect(file.path()).unwrap());
-        assert!(description.contains("intruder") && !description.contains(VICTIM));
+        assert!(description.contains("attacker") && !description.contains(VICTIM));
     });
 }
 
 #[test]
-fn expired_certificate_of_a_node_does_not_displace_its_connection() {
+fn expired_certificate_cannot_evict_a_live_connection() {
     run(async {
-        let mut bench = Bench::new(1);
-        bench.start_all().await;
-        let id = bench.leader().await;
-        let mut victim = Agent::connect(&bench, id, VICTIM).await.unwrap();
-        assert_eq!(victim.send(1, &["Shell"]).await, Answer::Ack(1));
+        let mut harness = Harness::new(1);
+        harness.start_all().await;
+        let id = harness.leader().await;
+        let mut victim = Agent::connect(&harness, id, VICTIM).await.unwrap();
+        assert_eq!(victim.send(1, &["Shell"]).await, BatchResponse::Ack(1));
 
-        // One name may have 128 connections, and a further one displaces the oldest. A thief opens
-        // 140 with an expired certificate of the victim, which must not displace the victim's
-        // connection. The error "has expired" for a request shows that the member has accepted the
-        // thief's connection itself.
-        let thief = ClientTls::new(&bench.expired_credentials(VICTIM));
+        // Each name can have 128 connections, after which the oldest is evicted. An attacker opens
+        // 140 with the victim's expired certificate, which must not evict the victim. The error
+        // message shows that the member accepted the connection and rejected only the request.
+        let attacker = ClientTls::new(&harness.expired_credentials(VICTIM));
         let mut clients = Vec::new();
         for _ in 0..140 {
-            let channel = thief.connect(bench.ingest_address(id), None).await.unwrap();
+            let channel = attacker
+                .connect(harness.ingest_address(id), None)
+                .await
+                .unwrap();
             let mut client = IngestClient::new(channel);
-            let refusal = client.forward(tokio_stream::empty()).await.unwrap_err();
-            assert!(refusal.message().contains("has expired"), "{refusal}");
+            let error = client.forward(tokio_stream::empty()).await.unwrap_err();
+            assert!(error.message().contains("certificate expired"), "{error}");
             clients.push(client);
         }
 
-        assert_eq!(victim.send(2, &["Miner"]).await, Answer::Ack(2));
+        assert_eq!(victim.send(2, &["Miner"]).await, BatchResponse::Ack(2));
     });
 }

@@ -1,6 +1,6 @@
-//! Tests of whole nodes in one process, with mutual TLS over loopback.
+//! Cluster tests that run complete members in one process, with mutual TLS over loopback.
 
-#![expect(clippy::unwrap_used, reason = "a test ends where it fails")]
+#![expect(clippy::unwrap_used, reason = "tests should panic on failure")]
 
 mod activity;
 mod agent;
@@ -8,11 +8,11 @@ mod agents;
 mod api;
 mod archives;
 mod backups;
-mod bench;
 mod config;
 mod delivery;
 mod earlier_run;
 mod elections;
+mod harness;
 mod hostile_agent;
 mod membership;
 mod quarantine;

@@ -1,53 +1,50 @@
-//! Changes of the membership, and failures during them.
+//! Membership changes and failures during them.
 
 use std::collections::BTreeSet;
 
-use tiercel_raft::{Failure, NodeId, Operation, OperationError};
+use tiercel_raft::{Failure, MemberId, Operation, OperationError};
 
-use crate::agent::{Agent, Answer};
-use crate::bench::{Bench, ada, run};
+use crate::agent::{Agent, BatchResponse};
+use crate::harness::{Harness, ada, run};
 
-fn voters(bench: &Bench, node: NodeId) -> BTreeSet<NodeId> {
-    let members = bench.node(node).cluster.status().members;
+fn voters(harness: &Harness, member_id: MemberId) -> BTreeSet<MemberId> {
+    let members = harness.member(member_id).cluster.status().members;
     members
         .iter()
         .filter(|member| member.is_voter)
-        .map(|member| member.node)
+        .map(|member| member.member_id)
         .collect()
 }
 
-/// An agent sends two alerts before the leader is replaced, and one afterwards. The new node must
-/// know all three. `send` takes the first sequence and the rule of each alert, and `Ack` has the
-/// last stored sequence.
 #[test]
-fn new_node_takes_the_place_of_the_leader_and_nothing_is_lost() {
+fn replacing_leader_loses_no_alerts() {
     run(async {
-        let mut bench = Bench::new(3);
-        bench.start_all().await;
-        let leader = bench.leader().await;
-        let follower = bench.ids().into_iter().find(|id| *id != leader).unwrap();
-        let mut agent = Agent::connect(&bench, follower, "web-1").await.unwrap();
-        assert_eq!(agent.send(1, &["a", "b"]).await, Answer::Ack(2));
+        let mut harness = Harness::new(3);
+        harness.start_all().await;
+        let leader = harness.leader().await;
+        let follower = harness.ids().into_iter().find(|id| *id != leader).unwrap();
+        let mut agent = Agent::connect(&harness, follower, "web-1").await.unwrap();
+        assert_eq!(agent.send(1, &["a", "b"]).await, BatchResponse::Ack(2));
 
-        let names: Vec<_> = bench
-            .node(follower)
+        let names: Vec<_> = harness
+            .member(follower)
             .cluster
             .status()
             .members
             .into_iter()
-            .map(|it| it.member.name)
+            .map(|status| status.member.name)
             .collect();
         assert_eq!(names, ["aggregator-1", "aggregator-2", "aggregator-3"]);
 
-        // A new node joins, and takes over the vote of the leader. Both requests are sent to the
-        // follower, and `operate` returns the message for the operator.
-        let new = bench.add(follower).await;
+        // A new member joins and replaces the leader as a voter. Both requests go through a
+        // follower.
+        let new = harness.add(follower).await;
         assert_eq!(
-            voters(&bench, leader),
+            voters(&harness, leader),
             [1, 2, 3].into(),
-            "a new node has no vote"
+            "a new member should start as a learner"
         );
-        let done = bench
+        let message = harness
             .operate(
                 follower,
                 Operation::Replace {
@@ -58,37 +55,37 @@ fn new_node_takes_the_place_of_the_leader_and_nothing_is_lost() {
             )
             .await;
         assert!(
-            done.contains(&format!("node {new} replaced node {leader} as voter")),
-            "{done}"
+            message.contains(&format!("member {new} replaced member {leader} as a voter")),
+            "{message}"
         );
         let mut expected: BTreeSet<_> = [1, 2, 3, new].into();
         expected.remove(&leader);
-        assert_eq!(voters(&bench, bench.leader().await), expected);
+        assert_eq!(voters(&harness, harness.leader().await), expected);
 
-        // The old leader learns that it was removed. The agent continues, and receives the address
-        // of the new node.
-        let failure = bench.node(leader).cluster.failed().await;
+        // The old leader detects its removal. The agent keeps sending and receives the new member's
+        // address.
+        let failure = harness.member(leader).cluster.failed().await;
         assert!(
             matches!(&failure, Failure::Removed(reason) if reason.contains("was removed")),
             "{failure:?}"
         );
-        bench.kill(leader);
-        bench.settle().await;
-        assert_eq!(agent.send(3, &["c"]).await, Answer::Ack(3));
-        agent.wait_for_member(bench.ingest_address(new)).await;
-        bench.agreed_state().await;
+        harness.kill(leader);
+        harness.settle().await;
+        assert_eq!(agent.send(3, &["c"]).await, BatchResponse::Ack(3));
+        agent.wait_for_member(harness.ingest_address(new)).await;
+        harness.converged_state().await;
         assert_eq!(
-            bench.node(new).cluster.counters().accepted,
+            harness.member(new).cluster.counters().accepted,
             3,
-            "the new node has what came before it"
+            "the new member should have the earlier alerts"
         );
 
-        // The audit log has each step, the newest first. The leader had to transfer its leadership
-        // before it could be replaced.
-        let audit_log: Vec<_> = bench.node(new).cluster.read(|state| {
+        // The audit log lists each step, newest first. The leader had to transfer leadership before
+        // it could be replaced.
+        let audit_log: Vec<_> = harness.member(new).cluster.read(|state| {
             state
                 .audit_log()
-                .map(|it| it.change.action.to_string())
+                .map(|entry| entry.change.action.to_string())
                 .collect()
         });
         assert_eq!(
@@ -103,120 +100,122 @@ fn new_node_takes_the_place_of_the_leader_and_nothing_is_lost() {
     });
 }
 
-/// A node without its disk has forgotten its votes and log entries, so it must not count towards a
-/// quorum again. `send` takes the first sequence and the rule of each alert, and `Ack` has the last
-/// stored sequence.
+/// A wiped member has lost its votes and log entries, so it must never count toward a quorum again.
 #[test]
-fn node_that_lost_its_disk_must_not_come_back_under_its_id() {
+fn wiped_member_cannot_rejoin_with_same_id() {
     run(async {
-        let mut bench = Bench::new(3);
-        bench.start_all().await;
-        let leader = bench.leader().await;
-        let wiped = bench.ids().into_iter().find(|id| *id != leader).unwrap();
-        let mut agent = Agent::connect(&bench, leader, "web-1").await.unwrap();
-        assert_eq!(agent.send(1, &["a", "b"]).await, Answer::Ack(2));
+        let mut harness = Harness::new(3);
+        harness.start_all().await;
+        let leader = harness.leader().await;
+        let wiped = harness.ids().into_iter().find(|id| *id != leader).unwrap();
+        let mut agent = Agent::connect(&harness, leader, "web-1").await.unwrap();
+        assert_eq!(agent.send(1, &["a", "b"]).await, BatchResponse::Ack(2));
 
-        // A follower restarts with an empty disk, and must stop by itself. `failed` waits until it
-        // does, and returns the reason.
-        bench.stop(wiped).await;
-        bench.wipe(wiped).await;
-        bench.start(wiped).await;
-        let failure = bench.node(wiped).cluster.failed().await;
+        // A follower that restarts with an empty disk must shut itself down.
+        harness.stop(wiped).await;
+        harness.wipe(wiped).await;
+        harness.start(wiped).await;
+        let failure = harness.member(wiped).cluster.failed().await;
         assert!(
             matches!(&failure, Failure::Removed(reason) if reason.contains("lost its disk")),
             "{failure:?}"
         );
         assert_eq!(
-            bench.node(wiped).cluster.status().last_log_index,
+            harness.member(wiped).cluster.status().last_log_index,
             None,
-            "it took nothing and voted for nobody"
+            "the wiped member should not accept log entries"
         );
         assert_eq!(
             agent.send(3, &["c"]).await,
-            Answer::Ack(3),
-            "the others go on"
+            BatchResponse::Ack(3),
+            "the cluster should remain available"
         );
     });
 }
 
 #[test]
-fn change_that_would_leave_no_quorum_is_rejected_with_the_reason() {
+fn rejects_change_that_would_lose_quorum() {
     run(async {
-        let mut bench = Bench::new(3);
-        bench.start_all().await;
-        let leader = bench.leader().await;
-        let others: Vec<_> = bench.ids().into_iter().filter(|id| *id != leader).collect();
-        let (dead, living) = (others[0], others[1]);
+        let mut harness = Harness::new(3);
+        harness.start_all().await;
+        let leader = harness.leader().await;
+        let others: Vec<_> = harness
+            .ids()
+            .into_iter()
+            .filter(|id| *id != leader)
+            .collect();
+        let (dead, healthy) = (others[0], others[1]);
 
-        // One follower is dead. The operator ada asks to remove the living follower. That would
-        // leave the leader and the dead follower as voters, and both would be needed for a quorum.
-        bench.kill(dead);
-        let remove = |node| Operation::Remove { node, force: false };
-        let rejected = bench
-            .node(leader)
+        // Removing the healthy follower would leave only the leader and the dead follower as
+        // voters, and a quorum would need both.
+        harness.kill(dead);
+        let remove = |member_id| Operation::Remove {
+            member_id,
+            force: false,
+        };
+        let error = harness
+            .member(leader)
             .cluster
-            .operate(&ada(), remove(living))
+            .operate(&ada(), remove(healthy))
             .await
             .unwrap_err();
-        let OperationError::Rejected { reason, .. } = rejected else {
-            panic!("{rejected:?}")
+        let OperationError::Rejected { reason, .. } = error else {
+            panic!("{error:?}")
         };
-        let expected = "the change would need a quorum of 2 of 2 voters, but only 1 respond";
+        let expected = "the change would need a quorum of 2 out of 2 voters, but only 1 responded";
         assert!(reason.starts_with(expected), "{reason}");
 
-        // Removing the dead follower works, here through the living one.
-        bench.operate(living, remove(dead)).await;
+        // Removing the dead follower is safe.
+        harness.operate(healthy, remove(dead)).await;
         assert_eq!(
-            voters(&bench, leader),
-            [leader, living].into(),
-            "the dead one may go"
+            voters(&harness, leader),
+            [leader, healthy].into(),
+            "the dead follower should be removed"
         );
     });
 }
 
-/// A follower moves while an agent keeps sending to the leader. `send` takes the first sequence and
-/// the rule of each alert, and `Ack` has the last stored sequence.
 #[test]
-fn member_moves_to_other_addresses_and_keeps_its_id() {
+fn member_keeps_id_after_address_change() {
     run(async {
-        let mut bench = Bench::new(3);
-        bench.start_all().await;
-        let leader = bench.leader().await;
-        let moving = bench.ids().into_iter().find(|id| *id != leader).unwrap();
-        let mut agent = Agent::connect(&bench, leader, "web-1").await.unwrap();
-        assert_eq!(agent.send(1, &["a"]).await, Answer::Ack(1));
+        let mut harness = Harness::new(3);
+        harness.start_all().await;
+        let leader = harness.leader().await;
+        let moving = harness.ids().into_iter().find(|id| *id != leader).unwrap();
+        let mut agent = Agent::connect(&harness, leader, "web-1").await.unwrap();
+        assert_eq!(agent.send(1, &["a"]).await, BatchResponse::Ack(1));
 
         // A member cannot move to the leader's addresses.
         let (raft, ingest) = (
-            bench.raft_address(leader).to_owned(),
-            bench.ingest_address(leader).to_owned(),
+            harness.raft_address(leader).to_owned(),
+            harness.ingest_address(leader).to_owned(),
         );
         let move_to_leader = Operation::ChangeAddresses {
-            node: moving,
+            member_id: moving,
             raft,
             ingest,
             force: false,
         };
-        let rejected = bench
-            .node(leader)
+        let error = harness
+            .member(leader)
             .cluster
             .operate(&ada(), move_to_leader)
             .await
             .unwrap_err();
         assert!(
-            rejected.to_string().ends_with("already has this address"),
-            "{rejected}"
+            error.to_string().ends_with("already has this address"),
+            "{error}"
         );
 
-        // The member stops, and gets unused addresses. The cluster accepts them although nothing
-        // responds there yet, and its message to the operator says so.
-        bench.stop(moving).await;
-        let (raft, ingest) = bench.assign_new_addresses(moving);
-        let done = bench
+        // The cluster accepts new addresses for a stopped member, but warns that the member isn't
+        // reachable there yet.
+        harness.stop(moving).await;
+        let (raft, ingest) = harness.assign_new_addresses(moving);
+        let message = harness
             .operate(
                 leader,
                 Operation::ChangeAddresses {
-                    node: moving,
+                    member_id: moving,
                     raft,
                     ingest,
                     force: false,
@@ -224,24 +223,24 @@ fn member_moves_to_other_addresses_and_keeps_its_id() {
             )
             .await;
         assert!(
-            done.ends_with("it does not respond there yet: start it with this address"),
-            "{done}"
+            message.ends_with("it is not responding there yet: start it with the new address"),
+            "{message}"
         );
         assert_eq!(
             agent.send(2, &["b"]).await,
-            Answer::Ack(2),
-            "the others go on"
+            BatchResponse::Ack(2),
+            "the cluster should remain available"
         );
 
-        // It returns as the same voter, and the agent receives its new address. The newest entry of
-        // the audit log is the change.
-        bench.start(moving).await;
-        bench.settle().await;
-        bench.agreed_state().await;
-        assert_eq!(voters(&bench, leader), [1, 2, 3].into());
-        agent.wait_for_member(bench.ingest_address(moving)).await;
-        let latest = bench
-            .node(leader)
+        // The member rejoins as the same voter, the agent receives the new address, and the change
+        // is audited.
+        harness.start(moving).await;
+        harness.settle().await;
+        harness.converged_state().await;
+        assert_eq!(voters(&harness, leader), [1, 2, 3].into());
+        agent.wait_for_member(harness.ingest_address(moving)).await;
+        let latest = harness
+            .member(leader)
             .cluster
             .read(|state| state.audit_log().next().cloned())
             .unwrap();
@@ -250,41 +249,38 @@ fn member_moves_to_other_addresses_and_keeps_its_id() {
 }
 
 #[test]
-fn lead_is_handed_over_in_good_order() {
+fn transfers_leadership_gracefully() {
     run(async {
-        let mut bench = Bench::new(3);
-        bench.start_all().await;
-        let leader = bench.leader().await;
+        let mut harness = Harness::new(3);
+        harness.start_all().await;
+        let leader = harness.leader().await;
 
-        // An operator moves the leadership to another node. `operate` sends the request to that
-        // node, and returns the message for the operator.
-        let target = bench.ids().into_iter().rfind(|id| *id != leader).unwrap();
-        let done = bench
+        let target = harness.ids().into_iter().rfind(|id| *id != leader).unwrap();
+        let message = harness
             .operate(target, Operation::Transfer { to: Some(target) })
             .await;
         assert!(
-            done.starts_with("leadership transferred from node "),
-            "{done}"
+            message.starts_with("leadership transferred from member "),
+            "{message}"
         );
 
-        // On a busy machine, another node may win the election.
-        let new_leader = bench.settle().await;
+        // On a busy machine, a member other than the target may win the election.
+        let new_leader = harness.settle().await;
         assert_ne!(new_leader, leader);
 
-        // The former leader still gets the first alert of an agent acked, by forwarding it.
-        let mut agent = Agent::connect(&bench, leader, "web-1").await.unwrap();
+        let mut agent = Agent::connect(&harness, leader, "web-1").await.unwrap();
         assert_eq!(
             agent.send(1, &["a"]).await,
-            Answer::Ack(1),
-            "through the one that led"
+            BatchResponse::Ack(1),
+            "the former leader should forward alerts"
         );
 
-        // The new leader resigns, as it does before it stops.
-        bench.node(new_leader).cluster.resign().await;
+        // The new leader resigns, as it would on shutdown.
+        harness.member(new_leader).cluster.resign().await;
         assert_ne!(
-            bench.leader().await,
+            harness.leader().await,
             new_leader,
-            "a node that stops hands over by itself"
+            "resigning should transfer leadership"
         );
     });
 }

@@ -1,129 +1,139 @@
-//! A member whose state differs from the quorum's: a flipped bit in memory, or in a file with a
-//! valid checksum.
+//! Tests for quarantining a member whose state has diverged from the quorum's, for example after a
+//! bit flip in memory or in a file with a valid checksum.
 
 use std::time::{Duration, Instant};
 
-use tiercel_raft::{NodeId, Operation};
+use tiercel_raft::{MemberId, Operation};
 
-use crate::agent::{Agent, Answer};
-use crate::bench::{Bench, run, wait_until};
+use crate::agent::{Agent, BatchResponse};
+use crate::harness::{Harness, run, wait_until};
 
-/// Sends alerts until a node is quarantined. Just waiting would not do: the cluster's time advances
-/// only with new log entries.
+/// Sends alerts until the member is quarantined. Waiting isn't enough, because cluster time
+/// advances only with new log entries.
 async fn send_until_quarantine(
-    bench: &Bench,
+    harness: &Harness,
     agent: &mut Agent,
-    wrong: NodeId,
+    diverged: MemberId,
     mut next: u64,
 ) -> u64 {
-    let since = Instant::now();
-    while bench.node(wrong).cluster.quarantine_reason().is_none() {
+    let start = Instant::now();
+    while harness
+        .member(diverged)
+        .cluster
+        .quarantine_reason()
+        .is_none()
+    {
         assert!(
-            since.elapsed() < Duration::from_secs(60),
-            "node {wrong} never noticed"
+            start.elapsed() < Duration::from_secs(60),
+            "member {diverged} was never quarantined"
         );
-        assert_eq!(agent.send(next, &["x"]).await, Answer::Ack(next));
+        assert_eq!(agent.send(next, &["x"]).await, BatchResponse::Ack(next));
         next += 1;
         tokio::time::sleep(Duration::from_millis(200)).await;
     }
     next
 }
 
-/// The members compare checksums of their state, and quarantine a member whose state differs.
-/// `send` takes the first sequence and the rule of each alert, and `Ack` has the last stored
-/// sequence.
+/// Members detect divergence by comparing state checksums.
 #[test]
-fn replica_that_differs_takes_no_part_until_it_is_replaced() {
+fn diverged_member_is_quarantined_until_replaced() {
     run(async {
-        let mut bench = Bench::new(3);
-        bench.start_all().await;
-        let leader = bench.leader().await;
-        let wrong = bench.ids().into_iter().find(|id| *id != leader).unwrap();
-        let mut agent = Agent::connect(&bench, leader, "web-1").await.unwrap();
-        assert_eq!(agent.send(1, &["a"]).await, Answer::Ack(1));
-        bench.agreed_state().await;
+        let mut harness = Harness::new(3);
+        harness.start_all().await;
+        let leader = harness.leader().await;
+        let diverged = harness.ids().into_iter().find(|id| *id != leader).unwrap();
+        let mut agent = Agent::connect(&harness, leader, "web-1").await.unwrap();
+        assert_eq!(agent.send(1, &["a"]).await, BatchResponse::Ack(1));
+        harness.converged_state().await;
 
-        // Make the state of the follower `wrong` differ, by changing the name of the agent in its
-        // snapshot from web-1 to web-9.
-        bench.node(wrong).cluster.snapshot().await.unwrap();
-        bench.stop(wrong).await;
-        bench.falsify_snapshot(wrong, b"web-1", b"web-9");
-        bench.start(wrong).await;
+        // Make a follower diverge by changing the agent name in its snapshot.
+        harness.member(diverged).cluster.snapshot().await.unwrap();
+        harness.stop(diverged).await;
+        harness.tamper_with_snapshot(diverged, b"web-1", b"web-9");
+        harness.start(diverged).await;
 
         // Checksums are compared only while the log grows, so the agent keeps sending. Only that
         // follower is quarantined, and the leader warns about it.
         let first_sequence = 2;
-        let next_sequence = send_until_quarantine(&bench, &mut agent, wrong, first_sequence).await;
-        for id in bench.ids() {
+        let next_sequence =
+            send_until_quarantine(&harness, &mut agent, diverged, first_sequence).await;
+        for id in harness.ids() {
             assert_eq!(
-                bench.node(id).cluster.quarantine_reason().is_some(),
-                id == wrong,
-                "node {id}"
+                harness.member(id).cluster.quarantine_reason().is_some(),
+                id == diverged,
+                "member {id}"
             );
         }
-        let found = bench.node(leader).cluster.check_health().await;
-        let component = format!("state of member {wrong}: failed");
-        let reason = format!("quarantined: the state of node {wrong} differs from that of nodes");
-        let is_warning = |it: &String| it.starts_with(&component) && it.contains(&reason);
+        let report = harness.member(leader).cluster.check_health().await;
+        let component = format!("state of member {diverged}: failed");
+        let reason = format!("quarantined: member {diverged}'s state diverged from members");
+        let is_warning =
+            |warning: &String| warning.starts_with(&component) && warning.contains(&reason);
         assert!(
-            found.warnings.iter().any(is_warning),
+            report.warnings.iter().any(is_warning),
             "{:?}",
-            found.warnings
+            report.warnings
         );
 
-        // The quarantine survives a restart. A quarantined member does not vote, so stopping the
-        // other follower leaves no quorum: `leads` then fails on both running nodes.
-        bench.stop(wrong).await;
-        bench.start(wrong).await;
-        assert!(bench.node(wrong).cluster.quarantine_reason().is_some());
-        let bystander = bench
+        // The quarantine survives a restart. A quarantined member doesn't vote, so the cluster
+        // loses its quorum when the other follower stops.
+        harness.stop(diverged).await;
+        harness.start(diverged).await;
+        assert!(
+            harness
+                .member(diverged)
+                .cluster
+                .quarantine_reason()
+                .is_some()
+        );
+        let bystander = harness
             .ids()
             .into_iter()
-            .find(|id| ![wrong, leader].contains(id))
+            .find(|id| ![diverged, leader].contains(id))
             .unwrap();
-        bench.stop(bystander).await;
-        wait_until("the leader to be alone", || {
-            bench.node(leader).cluster.leads().err()
+        harness.stop(bystander).await;
+        wait_until("the leader to lose its quorum", || {
+            harness.member(leader).cluster.ensure_leader().err()
         })
         .await;
-        assert!(bench.node(wrong).cluster.leads().is_err());
-        bench.start(bystander).await;
+        assert!(harness.member(diverged).cluster.ensure_leader().is_err());
+        harness.start(bystander).await;
 
-        // A new member replaces the quarantined one. Sequences start at 1, so the last sequence is
-        // also the number of alerts that the new member must know.
-        let leader = bench.leader().await;
-        let new = bench.add(leader).await;
-        bench
+        // Replace the quarantined member. Sequence numbers start at 1, so the last one is also the
+        // expected alert count.
+        let leader = harness.leader().await;
+        let new = harness.add(leader).await;
+        harness
             .operate(
                 leader,
                 Operation::Replace {
-                    old: wrong,
+                    old: diverged,
                     new,
                     force: false,
                 },
             )
             .await;
-        bench.stop(wrong).await;
-        let mut agent = Agent::connect(&bench, new, "web-1").await.unwrap();
-        let answer = agent.send(next_sequence, &["last"]).await;
-        assert_eq!(answer, Answer::Ack(next_sequence));
-        bench.agreed_state().await;
+        harness.stop(diverged).await;
+        let mut agent = Agent::connect(&harness, new, "web-1").await.unwrap();
+        let response = agent.send(next_sequence, &["last"]).await;
+        assert_eq!(response, BatchResponse::Ack(next_sequence));
+        harness.converged_state().await;
         assert_eq!(
-            bench.node(new).cluster.counters().accepted,
+            harness.member(new).cluster.counters().accepted,
             next_sequence,
-            "nothing acknowledged is missing"
+            "no acked alert should be lost"
         );
 
-        // The data of the quarantined member cannot be used to recover a cluster.
+        // A cluster can't be recovered from a quarantined member's data.
         let is_log_lost = false;
-        let lost_members = bench.ids();
-        let error = bench
-            .try_recover(wrong, &lost_members, is_log_lost)
+        let lost_members = harness.ids();
+        let error = harness
+            .try_recover(diverged, &lost_members, is_log_lost)
             .await
             .unwrap_err()
             .to_string();
         assert!(
-            error.contains("is quarantined") && error.contains("Recover another node"),
+            error.contains("is quarantined") && error.contains("recover another member"),
             "{error}"
         );
     });

@@ -1,4 +1,4 @@
-//! A receiver that follows a script and records all notifications.
+//! A scripted mock receiver that records all notifications.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex};
@@ -10,39 +10,39 @@ use tiercel_alert::Text;
 use tiercel_notify::{DeliveryError, Notifier, Receivers};
 use tiercel_state::{Content, Notification};
 
-/// Result of one attempt.
+/// How the receiver responds to a delivery attempt.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Behaviour {
+pub(crate) enum Behavior {
     /// Accepts the notification.
-    Take,
+    Accept,
     /// Fails temporarily.
     Fail,
     /// Fails with an unknown result: the notification may have arrived.
-    Lose,
+    LoseResponse,
     /// Rejects the notification permanently.
     Reject,
     /// Accepts the notification, but never responds.
     Hang,
 }
 
-/// A receiver that several nodes share. Clones are the same receiver.
+/// A mock receiver for multiple members. Clones share their state.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Receiver {
-    script: Arc<Mutex<VecDeque<Behaviour>>>,
-    seen: Arc<Mutex<Vec<Notification>>>,
+    script: Arc<Mutex<VecDeque<Behavior>>>,
+    received: Arc<Mutex<Vec<Notification>>>,
     rejected_rules: &'static [&'static str],
 }
 
 impl Receiver {
     /// Creates a receiver that follows the script, and then accepts all notifications.
-    pub(crate) fn new(script: impl IntoIterator<Item = Behaviour>) -> Self {
+    pub(crate) fn new(script: impl IntoIterator<Item = Behavior>) -> Self {
         Self {
             script: Arc::new(Mutex::new(script.into_iter().collect())),
             ..Self::default()
         }
     }
 
-    /// Creates a receiver that rejects all findings of these rules.
+    /// Creates a receiver that rejects all findings from the given rules.
     pub(crate) fn rejecting(rules: &'static [&'static str]) -> Self {
         Self {
             rejected_rules: rules,
@@ -50,16 +50,16 @@ impl Receiver {
         }
     }
 
-    /// Returns the receivers of one node, with this one as `hook`.
+    /// Returns a member's receiver set, with this receiver registered as `hook`.
     pub(crate) fn receivers(&self) -> Receivers {
         let mut receivers = Receivers::default();
         receivers.insert("hook".to_owned(), Box::new(self.clone()));
         receivers
     }
 
-    /// Returns the notifications of all attempts, including failed ones.
-    pub(crate) fn seen(&self) -> Vec<Notification> {
-        self.seen.lock().expect("no test holds it").clone()
+    /// Returns the notification from every attempt, including failed attempts.
+    pub(crate) fn received(&self) -> Vec<Notification> {
+        self.received.lock().expect("lock poisoned").clone()
     }
 }
 
@@ -74,44 +74,42 @@ impl tiercel_notify::Receiver for Receiver {
 }
 
 impl Notifier for Receiver {
-    /// Records the attempt, and responds with the next behaviour of the script. After the end of
-    /// the script it accepts everything, but a finding of `rejected_rules` is always rejected.
     fn deliver<'a>(
         &'a self,
         notification: &'a Notification,
     ) -> BoxFuture<'a, Result<Option<Text>, DeliveryError>> {
-        self.seen
+        self.received
             .lock()
-            .expect("no test holds it")
+            .expect("lock poisoned")
             .push(notification.clone());
-        let behaviour = self
+        let behavior = self
             .script
             .lock()
-            .expect("no test holds it")
+            .expect("lock poisoned")
             .pop_front()
-            .unwrap_or(Behaviour::Take);
-        let behaviour = match &notification.content {
+            .unwrap_or(Behavior::Accept);
+        let behavior = match &notification.content {
             Content::Finding(finding) if self.rejected_rules.contains(&&*finding.alert.rule) => {
-                Behaviour::Reject
+                Behavior::Reject
             }
-            Content::Finding(_) | Content::Group(_) | Content::RateLimitSummary(_) => behaviour,
+            Content::Finding(_) | Content::Group(_) | Content::RateLimitSummary(_) => behavior,
         };
-        let source = anyhow::anyhow!("as the test wants");
+        let source = anyhow::anyhow!("injected failure");
         async move {
-            match behaviour {
-                Behaviour::Take => Ok(None),
-                Behaviour::Fail => Err(DeliveryError::Retryable {
+            match behavior {
+                Behavior::Accept => Ok(None),
+                Behavior::Fail => Err(DeliveryError::Retryable {
                     after: None,
                     may_have_arrived: false,
                     source,
                 }),
-                Behaviour::Lose => Err(DeliveryError::Retryable {
+                Behavior::LoseResponse => Err(DeliveryError::Retryable {
                     after: None,
                     may_have_arrived: true,
                     source,
                 }),
-                Behaviour::Reject => Err(DeliveryError::Permanent { source }),
-                Behaviour::Hang => std::future::pending().await,
+                Behavior::Reject => Err(DeliveryError::Permanent { source }),
+                Behavior::Hang => std::future::pending().await,
             }
         }
         .boxed()

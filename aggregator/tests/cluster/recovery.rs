@@ -1,246 +1,252 @@
-//! The lifecycle of a cluster, from the first node to recovery: no acked alert may be missing at
-//! the end.
+//! The cluster lifecycle, from bootstrap to recovery. Acked alerts must survive every step.
 
 use std::time::Duration;
 
 use tiercel_raft::{Failure, Operation};
 use tiercel_state::{NotificationId, State, UserAction};
 
-use crate::agent::{Agent, Answer};
-use crate::bench::{Bench, ada, run, wait_until};
+use crate::agent::{Agent, BatchResponse};
+use crate::harness::{Harness, ada, run, wait_until};
 use crate::receiver::Receiver;
 
-/// A cluster goes through its whole life cycle, and must keep the four alerts that agents send
-/// along the way. `send` takes the first sequence and the rule of each alert, and `Ack` has the
-/// last stored sequence. The first argument of `add` and `operate` is the member that gets the
-/// request.
 #[test]
-fn cluster_grows_shrinks_is_destroyed_and_restored_and_changes_its_certificates() {
+fn alerts_survive_resize_restore_and_ca_rotation() {
     run(async {
-        let mut bench = Bench::new(3);
-        bench.start_all().await;
-        let mut agent = Agent::connect(&bench, 2, "web-1").await.unwrap();
+        let mut harness = Harness::new(3);
+        harness.start_all().await;
+        let mut agent = Agent::connect(&harness, 2, "web-1").await.unwrap();
         assert_eq!(
             agent.send(1, &["a", "b"]).await,
-            Answer::Ack(2),
-            "three nodes from nothing"
+            BatchResponse::Ack(2),
+            "after bootstrap"
         );
 
         // Through member 2, add a fourth voter and remove the first.
-        let fourth = bench.add(2).await;
-        bench
+        let fourth = harness.add(2).await;
+        harness
             .operate(
                 2,
                 Operation::Promote {
-                    node: fourth,
+                    member_id: fourth,
                     force: false,
                 },
             )
             .await;
-        bench
+        harness
             .operate(
                 2,
                 Operation::Remove {
-                    node: 1,
+                    member_id: 1,
                     force: false,
                 },
             )
             .await;
         assert!(
-            matches!(bench.node(1).cluster.failed().await, Failure::Removed(_)),
-            "the first one learns of it"
+            matches!(
+                harness.member(1).cluster.failed().await,
+                Failure::Removed(_)
+            ),
+            "member 1 should detect its removal"
         );
-        bench.kill(1);
-        bench.settle().await;
+        harness.kill(1);
+        harness.settle().await;
         assert_eq!(
             agent.send(3, &["c"]).await,
-            Answer::Ack(3),
-            "with the fourth, without the first"
+            BatchResponse::Ack(3),
+            "after the membership change"
         );
 
-        // Stop all members, and restore a backup as a new cluster of one. It has the three alerts.
-        // Their three notifications were never delivered, and are now dead letters.
-        bench.node(fourth).cluster.catch_up().await.unwrap();
-        let backup = bench.node(fourth).cluster.backup().await.unwrap();
-        let old_cluster = bench.node(fourth).cluster.status().cluster_id;
+        // Stop all members and restore a backup as a new single-member cluster. The three alerts
+        // survive, and their undelivered notifications are dead-lettered.
+        harness.member(fourth).cluster.catch_up().await.unwrap();
+        let backup = harness.member(fourth).cluster.backup().await.unwrap();
+        let old_cluster = harness.member(fourth).cluster.status().cluster_id;
         for id in [2, 3, fourth] {
-            bench.stop(id).await;
+            harness.stop(id).await;
         }
-        bench.restore(fourth, &backup).await;
-        bench.start(fourth).await;
-        bench.leader().await;
-        let restored = &bench.node(fourth).cluster;
-        assert_ne!(restored.status().cluster_id, old_cluster, "another cluster");
+        harness.restore(fourth, &backup).await;
+        harness.start(fourth).await;
+        harness.leader().await;
+        let restored = &harness.member(fourth).cluster;
+        assert_ne!(
+            restored.status().cluster_id,
+            old_cluster,
+            "the cluster ID should change"
+        );
         assert_eq!(
             (
                 restored.counters().accepted,
-                restored.read(State::dead_letters_len)
+                restored.read(State::dead_letter_count)
             ),
             (3, 3)
         );
 
         // Grow to three voters again.
-        let fifth = bench.add(fourth).await;
-        bench
+        let fifth = harness.add(fourth).await;
+        harness
             .operate(
                 fourth,
                 Operation::Promote {
-                    node: fifth,
+                    member_id: fifth,
                     force: false,
                 },
             )
             .await;
-        let sixth = bench.add(fourth).await;
-        bench
+        let sixth = harness.add(fourth).await;
+        harness
             .operate(
                 fourth,
                 Operation::Promote {
-                    node: sixth,
+                    member_id: sixth,
                     force: false,
                 },
             )
             .await;
 
-        // Change the CA, and restart one member.
-        bench.rotate_certificates();
-        bench.stop(fifth).await;
-        bench.start(fifth).await;
-        bench.settle().await;
+        // Rotate the CA and restart one member.
+        harness.rotate_certificates();
+        harness.stop(fifth).await;
+        harness.start(fifth).await;
+        harness.settle().await;
 
-        // The agent and the node both present certificates of the new CA.
-        let mut agent = Agent::connect(&bench, fifth, "web-2").await.unwrap();
-        assert_eq!(agent.send(1, &["d"]).await, Answer::Ack(1));
-        bench.agreed_state().await;
+        // The agent and the member both present certificates from the new CA.
+        let mut agent = Agent::connect(&harness, fifth, "web-2").await.unwrap();
+        assert_eq!(agent.send(1, &["d"]).await, BatchResponse::Ack(1));
+        harness.converged_state().await;
 
-        // An imbalance of 0 means that the counters of the state add up.
         for id in [fourth, fifth, sixth] {
-            let cluster = &bench.node(id).cluster;
+            let cluster = &harness.member(id).cluster;
             assert_eq!(
                 cluster.counters().accepted,
                 4,
-                "every acknowledged alert is known to node {id}"
+                "member {id} should have every acked alert"
             );
             assert_eq!(cluster.read(State::imbalance), 0);
         }
     });
 }
 
-/// A notification that was pending in a backup may have been delivered since. So a restore
-/// dead-letters it, and marks it as a possible duplicate once it is resent.
+/// A notification that was pending at backup time may have been delivered since. A restore
+/// dead-letters it, and resending it marks it as a possible duplicate.
 #[test]
-fn what_was_owed_when_the_backup_was_made_is_not_sent_until_somebody_says_so() {
+fn restore_dead_letters_pending_notifications() {
     run(async {
-        let mut bench = Bench::new(1);
-        bench.start_all().await;
+        let mut harness = Harness::new(1);
+        harness.start_all().await;
 
-        // An agent sends an alert of the rule `old` to the only node, whose ID is 1. The node has
-        // no receiver yet, so the notification is still pending in the backup.
-        let mut agent = Agent::connect(&bench, 1, "web-1").await.unwrap();
-        assert_eq!(agent.send(1, &["old"]).await, Answer::Ack(1));
-        let backup = bench.node(1).cluster.backup().await.unwrap();
-        bench.stop(1).await;
-        bench.restore(1, &backup).await;
+        // There is no receiver yet, so the notification for `old` is still pending in the backup.
+        let mut agent = Agent::connect(&harness, 1, "web-1").await.unwrap();
+        assert_eq!(agent.send(1, &["old"]).await, BatchResponse::Ack(1));
+        let backup = harness.member(1).cluster.backup().await.unwrap();
+        harness.stop(1).await;
+        harness.restore(1, &backup).await;
 
-        // The restored cluster has a receiver that accepts everything. It sends the notification
-        // about `new`, but not the old one.
+        // The restored cluster has a working receiver, but sends only the notification for `new`.
         let receiver = Receiver::new([]);
-        bench.start_with(1, receiver.receivers()).await;
-        bench.leader().await;
-        let mut agent = Agent::connect(&bench, 1, "web-2").await.unwrap();
-        assert_eq!(agent.send(1, &["new"]).await, Answer::Ack(1));
-        wait_until("the new one", || receiver.seen().first().cloned()).await;
-        assert_eq!(bench.node(1).cluster.read(State::dead_letters_len), 1);
+        harness.start_with(1, receiver.receivers()).await;
+        harness.leader().await;
+        let mut agent = Agent::connect(&harness, 1, "web-2").await.unwrap();
+        assert_eq!(agent.send(1, &["new"]).await, BatchResponse::Ack(1));
+        wait_until("the new notification", || {
+            receiver.received().first().cloned()
+        })
+        .await;
+        assert_eq!(harness.member(1).cluster.read(State::dead_letter_count), 1);
 
         // An operator resends the dead letter.
         let resend = UserAction::Resend {
             ids: vec![NotificationId(1)],
         };
-        let applied = bench.node(1).cluster.apply_user_action(ada(), resend).await;
-        applied.unwrap().unwrap();
-        wait_until("the old one", || receiver.seen().get(1).cloned()).await;
-        let marks: Vec<_> = receiver
-            .seen()
+        let result = harness
+            .member(1)
+            .cluster
+            .apply_user_action(ada(), resend)
+            .await;
+        result.unwrap().unwrap();
+        wait_until("the old notification", || {
+            receiver.received().get(1).cloned()
+        })
+        .await;
+        let duplicate_flags: Vec<_> = receiver
+            .received()
             .iter()
-            .map(|seen| seen.possible_duplicate)
+            .map(|notification| notification.possible_duplicate)
             .collect();
         assert_eq!(
-            marks,
+            duplicate_flags,
             [false, true],
-            "the old one says that it may be a repeat"
+            "the resent notification should be marked as a possible duplicate"
         );
     });
 }
 
-/// A cluster stores two alerts and stops, and one of its nodes is recovered as a new cluster.
-/// `send` takes the first sequence and the rule of each alert, and `Ack` has the last stored
-/// sequence.
 #[test]
 fn recovered_cluster_rejects_previous_members() {
     run(async {
-        let mut bench = Bench::new(3);
-        bench.start_all().await;
-        let mut agent = Agent::connect(&bench, 1, "web-1").await.unwrap();
-        assert_eq!(agent.send(1, &["a", "b"]).await, Answer::Ack(2));
-        bench.agreed_state().await;
+        let mut harness = Harness::new(3);
+        harness.start_all().await;
+        let mut agent = Agent::connect(&harness, 1, "web-1").await.unwrap();
+        assert_eq!(agent.send(1, &["a", "b"]).await, BatchResponse::Ack(2));
+        harness.converged_state().await;
         for id in [1, 2, 3] {
-            bench.stop(id).await;
+            harness.stop(id).await;
         }
 
-        // Node 1 alone becomes a new cluster, which keeps both alerts.
-        bench.recover(1).await;
-        bench.start(1).await;
-        bench.leader().await;
-        assert_eq!(bench.node(1).cluster.counters().accepted, 2);
+        // Member 1 becomes a new single-member cluster and keeps both alerts.
+        harness.recover(1).await;
+        harness.start(1).await;
+        harness.leader().await;
+        assert_eq!(harness.member(1).cluster.counters().accepted, 2);
 
-        // The other two were a quorum of the previous cluster, and must not continue it. They stop
-        // by themselves, and `failed` returns the reason.
+        // The other two members could form a quorum of the old cluster, so they must shut
+        // themselves down.
         for id in [2, 3] {
-            bench.start(id).await;
+            harness.start(id).await;
         }
         for id in [2, 3] {
-            let failure = bench.node(id).cluster.failed().await;
+            let failure = harness.member(id).cluster.failed().await;
             assert!(
                 matches!(&failure, Failure::Removed(reason) if reason.contains("was restored or recovered without")),
                 "{failure:?}"
             );
             assert!(
-                bench.node(id).cluster.leads().is_err(),
-                "node {id} leads nobody"
+                harness.member(id).cluster.ensure_leader().is_err(),
+                "member {id} should not be the leader"
             );
         }
 
-        // The agent continues with its next sequence.
-        let mut agent = Agent::connect(&bench, 1, "web-1").await.unwrap();
-        assert_eq!(agent.send(3, &["c"]).await, Answer::Ack(3));
+        // The agent resumes at its next sequence number.
+        let mut agent = Agent::connect(&harness, 1, "web-1").await.unwrap();
+        assert_eq!(agent.send(3, &["c"]).await, BatchResponse::Ack(3));
     });
 }
 
 #[test]
-fn cluster_that_may_have_a_quorum_is_not_recovered() {
+fn rejects_recovery_if_quorum_may_exist() {
     run(async {
-        let mut bench = Bench::new(3);
-        bench.start_all().await;
-        bench.stop(1).await;
-        let error = recovery_error(&bench, "still has a quorum with this node").await;
+        let mut harness = Harness::new(3);
+        harness.start_all().await;
+        harness.stop(1).await;
+        let error = recovery_error(&harness, "still has a quorum with this member").await;
         assert!(
-            error.contains("node 2 (aggregator-2 at ") && error.contains("node 3 ("),
+            error.contains("member 2 (aggregator-2 at ") && error.contains("member 3 ("),
             "{error}"
         );
         for id in [2, 3] {
-            bench.stop(id).await;
+            harness.stop(id).await;
         }
-        let error = recovery_error(&bench, "continue as a second").await;
+        let error = recovery_error(&harness, "keep operating as a second").await;
         assert!(error.ends_with("--lost-members 2,3"), "{error}");
-        bench.start_all().await;
+        harness.start_all().await;
     });
 }
 
-/// Retries the recovery of node 1 until it fails with `reason`, and returns the error. Earlier
-/// attempts can fail because a task of the stopped node still locks the folder.
-async fn recovery_error(bench: &Bench, reason: &str) -> String {
+/// Tries to recover member 1 until the error contains `reason`, and returns that error. Earlier
+/// attempts can fail because one of the stopped member's tasks still holds the directory lock.
+async fn recovery_error(harness: &Harness, reason: &str) -> String {
     let mut error = String::new();
     for _ in 0..400 {
-        error = bench
+        error = harness
             .try_recover(1, &[], false)
             .await
             .unwrap_err()
@@ -253,104 +259,102 @@ async fn recovery_error(bench: &Bench, reason: &str) -> String {
     panic!("{error}");
 }
 
-/// A single node, whose ID is 1, loses its log and is recovered. `send` takes the first sequence
-/// and the rule of each alert, and `Ack` has the last stored sequence.
 #[test]
-fn node_without_its_log_continues_from_the_snapshot_only_on_request() {
+fn recovery_without_log_requires_confirmation() {
     run(async {
-        let mut bench = Bench::new(1);
-        bench.start_all().await;
+        let mut harness = Harness::new(1);
+        harness.start_all().await;
 
         // The snapshot has `a` and `b`. `c` is only in the log, which is then deleted.
-        let mut agent = Agent::connect(&bench, 1, "web-1").await.unwrap();
-        assert_eq!(agent.send(1, &["a", "b"]).await, Answer::Ack(2));
-        bench.node(1).cluster.snapshot().await.unwrap();
-        assert_eq!(agent.send(3, &["c"]).await, Answer::Ack(3));
-        bench.stop(1).await;
-        std::fs::remove_file(bench.snapshots(1).with_file_name("log.redb")).unwrap();
+        let mut agent = Agent::connect(&harness, 1, "web-1").await.unwrap();
+        assert_eq!(agent.send(1, &["a", "b"]).await, BatchResponse::Ack(2));
+        harness.member(1).cluster.snapshot().await.unwrap();
+        assert_eq!(agent.send(3, &["c"]).await, BatchResponse::Ack(3));
+        harness.stop(1).await;
+        std::fs::remove_file(harness.snapshot_dir(1).with_file_name("log.redb")).unwrap();
 
-        // Recovery fails unless the operator confirms that the log is lost. `try_recover` takes the
-        // node, the other members that are confirmed as lost, and that confirmation.
+        // Recovery fails unless the operator confirms that the log is lost.
         let is_log_lost = true;
-        let error = bench
+        let error = harness
             .try_recover(1, &[], !is_log_lost)
             .await
             .unwrap_err()
             .to_string();
         assert!(error.contains("log.redb is missing or empty"), "{error}");
 
-        // With the certificate of aggregator-9, the recovering node is not the member aggregator-1,
-        // although it uses its ID. Member 1 then counts as another voter, and the error asks the
-        // operator to confirm that it is lost.
-        let error = bench
+        // With aggregator-9's certificate, the recovering aggregator isn't member 1, even though it
+        // uses that ID. Member 1 is treated as another voter, so the operator must confirm that it
+        // is lost.
+        let error = harness
             .try_recover_as("aggregator-9", 1, &[], is_log_lost)
             .await
             .unwrap_err()
             .to_string();
         assert!(error.ends_with("--lost-members 1"), "{error}");
 
-        // The recovered node lacks `c`. So it does not ack sequence 4, and asks the agent for
-        // sequence 3.
-        bench.try_recover(1, &[], is_log_lost).await.unwrap();
-        bench.start(1).await;
-        bench.leader().await;
-        assert_eq!(bench.node(1).cluster.counters().accepted, 2);
-        let mut agent = Agent::connect(&bench, 1, "web-1").await.unwrap();
-        let answer = agent.send(4, &["d"]).await;
+        // The recovered member is missing `c`, so it requests alert 3 instead of acking alert 4.
+        harness.try_recover(1, &[], is_log_lost).await.unwrap();
+        harness.start(1).await;
+        harness.leader().await;
+        assert_eq!(harness.member(1).cluster.counters().accepted, 2);
+        let mut agent = Agent::connect(&harness, 1, "web-1").await.unwrap();
+        let response = agent.send(4, &["d"]).await;
         assert!(
-            matches!(answer, Answer::Retry { expected: 3, .. }),
-            "the agent must report what is missing: {answer:?}"
+            matches!(response, BatchResponse::Retry { expected: 3, .. }),
+            "expected a request for the missing alerts: {response:?}"
         );
     });
 }
 
-/// After a recovery, the other old members can still form a quorum unless the operator keeps them
-/// off. So agents must be able to tell the old cluster from the recovered one. `send` takes the
-/// first sequence and the rule of each alert, and `Ack` has the last stored sequence.
+/// After a recovery, the remaining old members can still form a quorum unless the operator keeps
+/// them offline. Agents must be able to distinguish the old cluster from the recovered one.
 #[test]
-fn previous_quorum_runs_until_it_meets_the_recovered_cluster() {
+fn old_quorum_stops_on_contact_with_recovered_cluster() {
     run(async {
-        let mut bench = Bench::new(3);
-        bench.start_all().await;
+        let mut harness = Harness::new(3);
+        harness.start_all().await;
         for id in [1, 2, 3] {
-            bench.stop(id).await;
+            harness.stop(id).await;
         }
 
-        // Node 1 is recovered as a new cluster, but stays off. Nodes 2 and 3 continue the old one.
-        bench.recover(1).await;
+        // Member 1 is recovered as a new cluster but isn't started. Members 2 and 3 keep running
+        // the old cluster.
+        harness.recover(1).await;
         for id in [2, 3] {
-            bench.start(id).await;
+            harness.start(id).await;
         }
-        let leader = bench.leader().await;
-        let mut old_agent = Agent::connect(&bench, leader, "web-1").await.unwrap();
+        let leader = harness.leader().await;
+        let mut old_agent = Agent::connect(&harness, leader, "web-1").await.unwrap();
         assert_eq!(
             old_agent.send(1, &["a"]).await,
-            Answer::Ack(1),
-            "it takes what the new cluster never sees"
+            BatchResponse::Ack(1),
+            "the old cluster should still accept alerts"
         );
 
-        // The old members stop as soon as they meet the new cluster. `failed` returns the reason.
-        bench.start(1).await;
+        // The old members shut down as soon as they make contact with the new cluster.
+        harness.start(1).await;
         for id in [2, 3] {
-            let failure = bench.node(id).cluster.failed().await;
+            let failure = harness.member(id).cluster.failed().await;
             assert!(
                 matches!(&failure, Failure::Removed(reason) if reason.contains("was restored or recovered without"))
             );
         }
 
-        wait_until("node 1 to lead", || bench.node(1).cluster.leads().ok()).await;
+        wait_until("member 1 to become the leader", || {
+            harness.member(1).cluster.ensure_leader().ok()
+        })
+        .await;
 
-        // In the list of members that each agent receives, the new cluster names the old one as its
-        // ancestor. It never saw sequence 1 of web-1, so it asks for that before it accepts
-        // sequence 2.
-        let mut agent = Agent::connect(&bench, 1, "web-2").await.unwrap();
-        assert_eq!(agent.send(1, &["b"]).await, Answer::Ack(1));
+        // The member list sent to agents includes the old cluster as an ancestor. The new cluster
+        // never saw web-1's first alert, so it requests that alert before accepting the second.
+        let mut agent = Agent::connect(&harness, 1, "web-2").await.unwrap();
+        assert_eq!(agent.send(1, &["b"]).await, BatchResponse::Ack(1));
         assert_eq!(agent.members.ancestors, [old_agent.members.cluster_id]);
-        let mut old_agent = Agent::connect(&bench, 1, "web-1").await.unwrap();
-        let answer = old_agent.send(2, &["c"]).await;
+        let mut old_agent = Agent::connect(&harness, 1, "web-1").await.unwrap();
+        let response = old_agent.send(2, &["c"]).await;
         assert!(
-            matches!(answer, Answer::Retry { expected: 1, .. }),
-            "the agent must report what is missing: {answer:?}"
+            matches!(response, BatchResponse::Retry { expected: 1, .. }),
+            "expected a request for the missing alerts: {response:?}"
         );
     });
 }

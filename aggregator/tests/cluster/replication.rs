@@ -1,4 +1,4 @@
-//! Replication between whole nodes, as agents and peers observe it.
+//! End-to-end replication, as seen by agents and peers.
 
 use std::time::Duration;
 
@@ -10,91 +10,89 @@ use tiercel_raft::{Leadership, ProposeError, SnapshotTriggers};
 use tiercel_state::{Command, Route, Sender, State, UnixMillis};
 use tiercel_tls::{ClientTls, Role};
 
-use crate::agent::{self, Agent, Answer};
-use crate::bench::{Bench, encode, files, run, wait_until};
+use crate::agent::{self, Agent, BatchResponse};
+use crate::harness::{Harness, encode, files, run, wait_until};
 
 #[test]
-fn alerts_sent_to_any_node_are_counted_once_and_survive_the_leader() {
+fn alerts_are_counted_once_and_survive_leader_failure() {
     run(async {
-        let mut bench = Bench::new(3);
-        bench.start_all().await;
-        let leader = bench.leader().await;
+        let mut harness = Harness::new(3);
+        harness.start_all().await;
+        let leader = harness.leader().await;
 
-        // `send` takes the first sequence and the rule of each alert, and `Ack` has the last stored
-        // sequence. One agent at each node sends three alerts, two of them twice.
-        for id in bench.ids() {
+        // One agent per member sends three alerts and retransmits two of them.
+        for id in harness.ids() {
             let name = format!("web-{id}");
-            let mut agent = Agent::connect(&bench, id, &name).await.unwrap();
+            let mut agent = Agent::connect(&harness, id, &name).await.unwrap();
             assert_eq!(
                 agent.send(1, &["shell", "read"]).await,
-                Answer::Ack(2),
-                "through node {id}"
+                BatchResponse::Ack(2),
+                "through member {id}"
             );
             assert_eq!(
                 agent.send(1, &["shell", "read", "write"]).await,
-                Answer::Ack(3),
-                "with a repeat"
+                BatchResponse::Ack(3),
+                "with retransmissions"
             );
         }
 
-        // After the leader fails, web-1 repeats its third alert and adds a fourth.
-        bench.kill(leader);
-        let next = bench.leader().await;
-        let mut agent = Agent::connect(&bench, next, "web-1").await.unwrap();
-        let answer = agent.send(3, &["write", "exec"]).await;
+        // After the leader fails, web-1 retransmits its third alert and adds a fourth.
+        harness.kill(leader);
+        let new_leader = harness.leader().await;
+        let mut agent = Agent::connect(&harness, new_leader, "web-1").await.unwrap();
+        let response = agent.send(3, &["write", "exec"]).await;
         assert_eq!(
-            answer,
-            Answer::Ack(4),
-            "what was acknowledged is known to the next leader"
+            response,
+            BatchResponse::Ack(4),
+            "the new leader should have every acked alert"
         );
 
-        // That makes 3 * 3 + 1 accepted alerts, and 3 * 2 + 1 repeated ones. An imbalance of 0
-        // means that the counters of the state add up.
-        let follower = bench
+        // Expect 3 * 3 + 1 accepted alerts and 3 * 2 + 1 retransmissions.
+        let follower = harness
             .ids()
             .into_iter()
-            .find(|id| *id != leader && *id != next)
+            .find(|id| *id != leader && *id != new_leader)
             .unwrap();
-        bench.agreed_state().await;
-        for id in [next, follower] {
-            let counters = bench.node(id).cluster.counters();
+        harness.converged_state().await;
+        for id in [new_leader, follower] {
+            let counters = harness.member(id).cluster.counters();
             assert_eq!(
                 (counters.accepted, counters.retransmitted),
                 (10, 7),
-                "on node {id}"
+                "on member {id}"
             );
-            assert_eq!(bench.node(id).cluster.read(State::imbalance), 0);
+            assert_eq!(harness.member(id).cluster.read(State::imbalance), 0);
         }
     });
 }
 
-/// Alerts that do not come from an agent, such as those of the HTTP input, wait in a `MemorySpool`
-/// of the node. Its `store` returns once the cluster has stored them. Every call must succeed
-/// across two changes of the leader, and no alert may be counted twice.
+/// Alerts from sources other than agents, such as the HTTP input, wait in the member's
+/// `MemorySpool`. Every `store` call must succeed across two leader changes without counting any
+/// alert twice.
 #[test]
-fn alerts_without_a_spool_wait_for_the_next_leader_and_are_counted_once() {
+fn memory_spool_survives_leader_changes() {
     run(async {
-        let mut bench = Bench::new(3);
-        bench.start_all().await;
+        let mut harness = Harness::new(3);
+        harness.start_all().await;
 
-        // `alert` makes a validated alert of this rule. Its route does not matter here.
+        // The route doesn't matter here.
         let parser = Parser::new(Route::root("hook".into(), Vec::new()));
         let alert = |rule: &str| {
             parser
                 .validate(&agent::alert(rule), Sender::cluster())
                 .unwrap()
         };
-        let first_leader = bench.leader().await;
-        let follower = bench
+        let first_leader = harness.leader().await;
+        let follower = harness
             .ids()
             .into_iter()
             .find(|id| *id != first_leader)
             .unwrap();
 
-        // The leader and a follower each store 200 requests of one to three alerts, 399 alerts in
-        // all. Meanwhile the leader resigns.
-        let spools =
-            [first_leader, follower].map(|id| MemorySpool::start(bench.node(id).submitter.clone()));
+        // The leader and a follower each store 399 alerts in 200 requests. The leader resigns
+        // partway through.
+        let spools = [first_leader, follower]
+            .map(|id| MemorySpool::start(harness.member(id).submitter.clone()));
         let mut requests = Vec::new();
         for number in 0..200 {
             for spool in spools.clone() {
@@ -102,7 +100,7 @@ fn alerts_without_a_spool_wait_for_the_next_leader_and_are_counted_once() {
                 requests.push(tokio::spawn(async move { spool.store(alerts).await }));
             }
             if number == 50 {
-                let leader = bench.node(first_leader).cluster.clone();
+                let leader = harness.member(first_leader).cluster.clone();
                 tokio::spawn(async move { leader.resign().await });
             }
             tokio::time::sleep(Duration::from_millis(10)).await;
@@ -115,19 +113,19 @@ fn alerts_without_a_spool_wait_for_the_next_leader_and_are_counted_once() {
             );
         }
 
-        // A follower stores 100 more alerts. Meanwhile the new leader is killed.
-        let second_leader = bench.leader().await;
-        let survivor = bench
+        // A follower stores 100 more alerts. The new leader is killed partway through.
+        let second_leader = harness.leader().await;
+        let survivor = harness
             .ids()
             .into_iter()
             .find(|id| *id != second_leader)
             .unwrap();
-        let spool = MemorySpool::start(bench.node(survivor).submitter.clone());
+        let spool = MemorySpool::start(harness.member(survivor).submitter.clone());
         for number in 0..100 {
             let (spool, alert) = (spool.clone(), alert("shell"));
             requests.push(tokio::spawn(async move { spool.store(vec![alert]).await }));
             if number == 50 {
-                bench.kill(second_leader);
+                harness.kill(second_leader);
             }
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
@@ -139,57 +137,57 @@ fn alerts_without_a_spool_wait_for_the_next_leader_and_are_counted_once() {
             );
         }
 
-        // Nothing waits any more, and the cluster has counted each alert of both phases once.
+        // The spool is drained, and every alert from both phases was counted once.
         assert_eq!(spool.pending_bytes(), 0);
-        bench.agreed_state().await;
+        harness.converged_state().await;
         assert_eq!(
-            bench.node(survivor).cluster.counters().accepted,
+            harness.member(survivor).cluster.counters().accepted,
             2 * 399 + 100
         );
     });
 }
 
 #[test]
-fn node_that_comes_back_catches_up_from_its_disk_and_the_log() {
+fn restarted_member_catches_up_from_log() {
     run(async {
-        let mut bench = Bench::new(3);
-        bench.start_all().await;
-        let leader = bench.leader().await;
-        let away = bench.ids().into_iter().find(|id| *id != leader).unwrap();
-        let mut agent = Agent::connect(&bench, leader, "web-1").await.unwrap();
-        assert_eq!(agent.send(1, &["a"]).await, Answer::Ack(1));
-        bench.stop(away).await;
-        assert_eq!(agent.send(2, &["b", "c"]).await, Answer::Ack(3));
-        bench.start(away).await;
-        bench.agreed_state().await;
-        assert_eq!(bench.node(away).cluster.counters().accepted, 3);
+        let mut harness = Harness::new(3);
+        harness.start_all().await;
+        let leader = harness.leader().await;
+        let lagging = harness.ids().into_iter().find(|id| *id != leader).unwrap();
+        let mut agent = Agent::connect(&harness, leader, "web-1").await.unwrap();
+        assert_eq!(agent.send(1, &["a"]).await, BatchResponse::Ack(1));
+        harness.stop(lagging).await;
+        assert_eq!(agent.send(2, &["b", "c"]).await, BatchResponse::Ack(3));
+        harness.start(lagging).await;
+        harness.converged_state().await;
+        assert_eq!(harness.member(lagging).cluster.counters().accepted, 3);
     });
 }
 
 #[test]
-fn node_that_was_away_too_long_gets_a_snapshot() {
+fn lagging_member_catches_up_from_snapshot() {
     run(async {
-        // Nodes take a snapshot after 10 log entries, and keep no log behind it.
+        // Take a snapshot every 10 log entries and purge all the entries it covers.
         let triggers = SnapshotTriggers {
             entries: 10,
             bytes: u64::MAX,
             bytes_kept: 0,
         };
-        let mut bench = Bench::new(3).with_triggers(triggers);
-        bench.start_all().await;
-        let leader = bench.leader().await;
-        let away = bench.ids().into_iter().find(|id| *id != leader).unwrap();
-        bench.stop(away).await;
+        let mut harness = Harness::new(3).with_triggers(triggers);
+        harness.start_all().await;
+        let leader = harness.leader().await;
+        let lagging = harness.ids().into_iter().find(|id| *id != leader).unwrap();
+        harness.stop(lagging).await;
 
-        // While the follower is off, an agent sends 30 alerts one by one. The leader takes a
-        // snapshot and purges the entries that the follower lacks.
-        let mut agent = Agent::connect(&bench, leader, "web-1").await.unwrap();
+        // While the follower is down, the leader takes a snapshot and purges entries that the
+        // follower is missing.
+        let mut agent = Agent::connect(&harness, leader, "web-1").await.unwrap();
         for number in 1..=30 {
-            assert_eq!(agent.send(number, &["a"]).await, Answer::Ack(number));
+            assert_eq!(agent.send(number, &["a"]).await, BatchResponse::Ack(number));
         }
         wait_until("a snapshot and a purge", || {
-            bench
-                .node(leader)
+            harness
+                .member(leader)
                 .cluster
                 .status()
                 .purged_index
@@ -197,80 +195,80 @@ fn node_that_was_away_too_long_gets_a_snapshot() {
         })
         .await;
 
-        // The follower can catch up only through the snapshot. It then knows all alerts, and its
-        // folder has the snapshot and no other file.
-        bench.start(away).await;
-        bench.agreed_state().await;
-        assert_eq!(bench.node(away).cluster.counters().accepted, 30);
-        let snapshots = files(&bench.snapshots(away));
+        // The follower can only catch up from the snapshot. The transfer must not leave any other
+        // files behind.
+        harness.start(lagging).await;
+        harness.converged_state().await;
+        assert_eq!(harness.member(lagging).cluster.counters().accepted, 30);
+        let snapshots = files(&harness.snapshot_dir(lagging));
         assert_eq!(snapshots.len(), 1, "{snapshots:?}");
         assert!(snapshots[0].ends_with(".snapshot"), "{snapshots:?}");
     });
 }
 
-/// The only node, whose ID is 1, must rebuild its state byte for byte from its snapshot and its
-/// log. `send` takes the first sequence and the rule of each alert, and `Ack` has the last stored
-/// sequence.
+/// The state must be rebuilt byte for byte from the snapshot and the log.
 #[test]
-fn single_node_is_the_same_after_a_restart() {
+fn single_member_state_survives_restart() {
     run(async {
-        let mut bench = Bench::new(1).with_triggers(SnapshotTriggers {
+        let mut harness = Harness::new(1).with_triggers(SnapshotTriggers {
             entries: 8,
             bytes: u64::MAX,
             bytes_kept: 0,
         });
-        bench.start_all().await;
+        harness.start_all().await;
 
-        // A snapshot is taken after 8 log entries. So part of the state is in a snapshot, and the
-        // last alert is only in the log. `agreed_state` returns the encoded state.
-        let mut agent = Agent::connect(&bench, 1, "web-1").await.unwrap();
+        // Leave part of the state in a snapshot, and the last alert only in the log.
+        let mut agent = Agent::connect(&harness, 1, "web-1").await.unwrap();
         for number in 1..=12 {
-            assert_eq!(agent.send(number, &["a"]).await, Answer::Ack(number));
+            assert_eq!(agent.send(number, &["a"]).await, BatchResponse::Ack(number));
         }
         wait_until("a snapshot", || {
-            bench.node(1).cluster.status().snapshot_index
+            harness.member(1).cluster.status().snapshot_index
         })
         .await;
-        assert_eq!(agent.send(13, &["b"]).await, Answer::Ack(13));
-        let before = bench.agreed_state().await;
-        let cluster_id = bench.node(1).cluster.status().cluster_id;
+        assert_eq!(agent.send(13, &["b"]).await, BatchResponse::Ack(13));
+        let before = harness.converged_state().await;
+        let cluster_id = harness.member(1).cluster.status().cluster_id;
 
-        bench.stop(1).await;
-        bench.start(1).await;
-        bench.leader().await;
-        assert_eq!(bench.node(1).cluster.status().cluster_id, cluster_id);
+        harness.stop(1).await;
+        harness.start(1).await;
+        harness.leader().await;
+        assert_eq!(harness.member(1).cluster.status().cluster_id, cluster_id);
         wait_until("the state to be rebuilt", || {
-            (bench.node(1).cluster.read(encode) == before).then_some(())
+            (harness.member(1).cluster.read(encode) == before).then_some(())
         })
         .await;
 
-        // The node still knows sequence 13, so it counts only `c` as new.
-        let mut agent = Agent::connect(&bench, 1, "web-1").await.unwrap();
-        assert_eq!(agent.send(13, &["b", "c"]).await, Answer::Ack(14));
-        assert_eq!(bench.node(1).cluster.counters().accepted, 14);
+        // The member already has alert 13, so only `c` is new.
+        let mut agent = Agent::connect(&harness, 1, "web-1").await.unwrap();
+        assert_eq!(agent.send(13, &["b", "c"]).await, BatchResponse::Ack(14));
+        assert_eq!(harness.member(1).cluster.counters().accepted, 14);
     });
 }
 
-/// Both followers are killed. Once the leader has noticed that, so that `leads` fails, it must
-/// accept neither its own commands nor the alerts of an agent.
+/// A leader that has lost its quorum must reject both its own commands and agents' alerts.
 #[test]
-fn leader_without_a_quorum_takes_nothing_in() {
+fn leader_without_quorum_rejects_writes() {
     run(async {
-        let mut bench = Bench::new(3);
-        bench.start_all().await;
-        let leader = bench.leader().await;
-        for id in bench.ids().into_iter().filter(|id| *id != leader) {
-            bench.kill(id);
+        let mut harness = Harness::new(3);
+        harness.start_all().await;
+        let leader = harness.leader().await;
+        for id in harness.ids().into_iter().filter(|id| *id != leader) {
+            harness.kill(id);
         }
-        wait_until("the leader to notice", || {
-            bench.node(leader).cluster.leads().err()
+        wait_until("the leader to detect quorum loss", || {
+            harness.member(leader).cluster.ensure_leader().err()
         })
         .await;
 
-        // The node rejects its own proposals; any command would do. The error depends on whether it
-        // has already stepped down.
+        // Any command will do. The error depends on whether the leader has already stepped down.
         let tick = Command::Tick { at: UnixMillis(0) };
-        let error = bench.node(leader).cluster.propose(tick).await.unwrap_err();
+        let error = harness
+            .member(leader)
+            .cluster
+            .propose(tick)
+            .await
+            .unwrap_err();
         assert!(
             matches!(
                 error,
@@ -278,9 +276,9 @@ fn leader_without_a_quorum_takes_nothing_in() {
             ),
             "{error:?}"
         );
-        wait_until("the status without a leader", || {
-            bench
-                .node(leader)
+        wait_until("the status to show no leader", || {
+            harness
+                .member(leader)
                 .cluster
                 .status()
                 .leader
@@ -289,52 +287,50 @@ fn leader_without_a_quorum_takes_nothing_in() {
         })
         .await;
 
-        // An agent is told to retry. `expected: 0` means that the retry is not due to a gap in its
-        // sequence numbers.
-        let mut agent = Agent::connect(&bench, leader, "web-1").await.unwrap();
-        let answer = agent.send(1, &["shell"]).await;
+        // The agent gets a retry response. `expected: 0` means that the cause isn't a sequence gap.
+        let mut agent = Agent::connect(&harness, leader, "web-1").await.unwrap();
+        let response = agent.send(1, &["shell"]).await;
         assert!(
-            matches!(answer, Answer::Retry { expected: 0, .. }),
-            "{answer:?}"
+            matches!(response, BatchResponse::Retry { expected: 0, .. }),
+            "{response:?}"
         );
     });
 }
 
 #[test]
-fn gap_and_foreign_spool_are_answered_with_what_to_do() {
+fn sequence_gap_triggers_retry() {
     run(async {
-        let mut bench = Bench::new(1);
-        bench.start_all().await;
-        let mut agent = Agent::connect(&bench, 1, "web-1").await.unwrap();
-        assert_eq!(agent.send(1, &["a"]).await, Answer::Ack(1));
-        let answer = agent.send(4, &["d"]).await;
+        let mut harness = Harness::new(1);
+        harness.start_all().await;
+        let mut agent = Agent::connect(&harness, 1, "web-1").await.unwrap();
+        assert_eq!(agent.send(1, &["a"]).await, BatchResponse::Ack(1));
+        let response = agent.send(4, &["d"]).await;
         assert!(
-            matches!(&answer, Answer::Retry { expected: 2, .. }),
-            "{answer:?}"
+            matches!(&response, BatchResponse::Retry { expected: 2, .. }),
+            "{response:?}"
         );
         // Batches in flight are acked in order.
         for number in 2..=40 {
             agent.submit(number, &["x"]).await;
         }
         for number in 2..=40 {
-            assert_eq!(agent.answer().await, Answer::Ack(number));
+            assert_eq!(agent.batch_response().await, BatchResponse::Ack(number));
         }
     });
 }
 
-/// Invalid and skipped alerts must be acked like others. Otherwise the agent would send them for
-/// ever, and the later alerts of their lane would wait behind them.
+/// Invalid and skipped alerts must be acked too. Otherwise the agent would retransmit them forever
+/// and block the rest of the lane.
 #[test]
-fn item_that_is_no_alert_does_not_wedge_the_lane() {
+fn invalid_and_skipped_alerts_do_not_block_lane() {
     run(async {
-        let mut bench = Bench::new(1);
-        bench.start_all().await;
-        let mut agent = Agent::connect(&bench, 1, "web-1").await.unwrap();
+        let mut harness = Harness::new(1);
+        harness.start_all().await;
+        let mut agent = Agent::connect(&harness, 1, "web-1").await.unwrap();
 
-        // An invalid alert without a rule and five skipped alerts use up sequences 1 to 6. A
-        // skipped range stands for alerts that the agent has dropped. The batch begins at sequence
-        // 1.
-        let nameless = v1::Alert {
+        // One invalid alert (no rule) and five alerts dropped by the agent take up sequence numbers
+        // 1 to 6.
+        let without_rule = v1::Alert {
             priority: 4,
             ..v1::Alert::default()
         };
@@ -344,7 +340,7 @@ fn item_that_is_no_alert_does_not_wedge_the_lane() {
             ..v1::SkippedRange::default()
         };
         let items = [
-            v1::item::Kind::Alert(nameless),
+            v1::item::Kind::Alert(without_rule),
             v1::item::Kind::SkippedRange(skip),
         ];
         agent
@@ -356,8 +352,8 @@ fn item_that_is_no_alert_does_not_wedge_the_lane() {
                     .collect(),
             )
             .await;
-        assert_eq!(agent.answer().await, Answer::Ack(6));
-        let counters = bench.node(1).cluster.counters();
+        assert_eq!(agent.batch_response().await, BatchResponse::Ack(6));
+        let counters = harness.member(1).cluster.counters();
         assert_eq!(
             (
                 counters.invalid,
@@ -367,28 +363,27 @@ fn item_that_is_no_alert_does_not_wedge_the_lane() {
             (1, 5, 0)
         );
 
-        // Sequences start at 1, and a batch with an invalid sequence ends the stream.
+        // Sequence numbers start at 1. An invalid sequence number closes the stream.
         agent.submit_items(0, Vec::new()).await;
-        let end = agent.try_answer().await.unwrap_err();
-        assert_eq!(end, "failed to read batch: invalid sequence 0");
+        let error = agent.try_batch_response().await.unwrap_err();
+        assert_eq!(error, "failed to read batch: invalid sequence 0");
     });
 }
 
-/// The Raft port accepts the certificate of an aggregator, but not that of an agent. The agent may
-/// be rejected either in the TLS handshake or at its request.
+/// The agent may be rejected either during the TLS handshake or when it sends a request.
 #[test]
-fn each_door_opens_only_for_its_role() {
+fn raft_port_rejects_agent_certificates() {
     run(async {
-        let mut bench = Bench::new(1);
-        bench.start_all().await;
+        let mut harness = Harness::new(1);
+        harness.start_all().await;
 
-        // Both clients send an empty vote to the Raft port. `InvalidArgument` shows that a client
-        // got past the check of its role, which the agent must not.
-        let agent = ClientTls::new(&bench.credentials(Role::Agent, "web-1"));
+        // Both clients send an empty vote. `InvalidArgument` means that the client passed the role
+        // check.
+        let agent = ClientTls::new(&harness.credentials(Role::Agent, "web-1"));
         let vote = v1::RaftRequest {
             body: Vec::new().into(),
         };
-        let rejected = match agent.connect(bench.raft_address(1), None).await {
+        let rejected = match agent.connect(harness.raft_address(1), None).await {
             Ok(channel) => RaftClient::new(channel)
                 .vote(vote)
                 .await
@@ -398,8 +393,8 @@ fn each_door_opens_only_for_its_role() {
         assert!(rejected, "an agent was accepted on the Raft port");
 
         // The same empty vote from an aggregator gets as far as being decoded.
-        let peer = ClientTls::new(&bench.credentials(Role::Aggregator, "aggregator-1"));
-        let channel = peer.connect(bench.raft_address(1), None).await.unwrap();
+        let peer = ClientTls::new(&harness.credentials(Role::Aggregator, "aggregator-1"));
+        let channel = peer.connect(harness.raft_address(1), None).await.unwrap();
         let status = RaftClient::new(channel)
             .vote(v1::RaftRequest {
                 body: Vec::new().into(),
@@ -409,50 +404,49 @@ fn each_door_opens_only_for_its_role() {
         assert_eq!(
             status.code(),
             tonic::Code::InvalidArgument,
-            "the member is accepted, its message is invalid"
+            "a member should pass the role check"
         );
     });
 }
 
 #[test]
-fn stopped_node_answers_what_it_took_and_hands_leadership_on() {
+fn shutdown_acks_accepted_alerts_and_transfers_leadership() {
     run(async {
-        let mut bench = Bench::new(3);
-        bench.start_all().await;
-        let leader = bench.leader().await;
-        let mut agent = Agent::connect(&bench, leader, "web-1").await.unwrap();
+        let mut harness = Harness::new(3);
+        harness.start_all().await;
+        let leader = harness.leader().await;
+        let mut agent = Agent::connect(&harness, leader, "web-1").await.unwrap();
 
-        // The agent sends sequences 1 to 20 without waiting for responses, and the leader shuts
-        // down meanwhile. The agent then reads the acks that it has got, and keeps the last
-        // sequence, which is the number of acked alerts.
+        // The leader shuts down with up to 20 alerts in flight. The last acked sequence number is
+        // also the number of acked alerts.
         for number in 1..=20 {
             agent.submit(number, &["x"]).await;
         }
-        wait_until("something to be taken", || {
-            (bench.node(leader).cluster.counters().accepted > 0).then_some(())
+        wait_until("an alert to be accepted", || {
+            (harness.member(leader).cluster.counters().accepted > 0).then_some(())
         })
         .await;
-        bench.stop(leader).await;
-        let mut acknowledged = 0;
-        while let Ok(Answer::Ack(sequence)) = agent.try_answer().await {
-            acknowledged = sequence;
+        harness.stop(leader).await;
+        let mut acked = 0;
+        while let Ok(BatchResponse::Ack(sequence)) = agent.try_batch_response().await {
+            acked = sequence;
         }
 
-        // The next leader has every alert that was acknowledged.
-        let next = bench.leader().await;
-        assert_ne!(next, leader);
-        let accepted = wait_until("the next leader to apply", || {
-            Some(bench.node(next).cluster.counters().accepted)
-                .filter(|accepted| *accepted >= acknowledged)
+        // The new leader has every acked alert.
+        let new_leader = harness.leader().await;
+        assert_ne!(new_leader, leader);
+        let accepted = wait_until("the new leader to apply the log", || {
+            Some(harness.member(new_leader).cluster.counters().accepted)
+                .filter(|accepted| *accepted >= acked)
         })
         .await;
-        assert!(acknowledged > 0 && acknowledged <= accepted);
+        assert!(acked > 0 && acked <= accepted);
 
-        // The next leader leads in a later term than the first, whose term was at least 1.
-        let next_term = wait_until("the others to follow", || {
-            match bench.node(next).leadership() {
-                Leadership::Here { term } => Some(term),
-                Leadership::Elsewhere { .. } | Leadership::Nowhere => None,
+        // The first leader's term was at least 1, and the next term must be higher.
+        let next_term = wait_until("the new leader to report its term", || {
+            match harness.member(new_leader).leadership() {
+                Leadership::Local { term } => Some(term),
+                Leadership::Remote { .. } | Leadership::Unknown => None,
             }
         });
         assert!(
@@ -464,7 +458,7 @@ fn stopped_node_answers_what_it_took_and_hands_leadership_on() {
     });
 }
 
-/// Counts the connections of this process to an address, including those closed recently.
+/// Counts this process's connections to `address`, including recently closed ones.
 fn connections_to(address: &str) -> usize {
     let port = address.rsplit_once(':').unwrap().1.parse::<u16>().unwrap();
     let table = std::fs::read_to_string("/proc/self/net/tcp").unwrap();
@@ -477,17 +471,20 @@ fn connections_to(address: &str) -> usize {
 }
 
 #[test]
-fn questions_to_the_quorum_do_not_need_a_handshake_each() {
+fn quorum_reads_reuse_connections() {
     run(async {
-        let mut bench = Bench::new(3);
-        bench.start_all().await;
-        let leader = bench.leader().await;
-        let follower = bench.ids().into_iter().find(|id| *id != leader).unwrap();
-        let before = connections_to(bench.raft_address(follower));
+        let mut harness = Harness::new(3);
+        harness.start_all().await;
+        let leader = harness.leader().await;
+        let follower = harness.ids().into_iter().find(|id| *id != leader).unwrap();
+        let before = connections_to(harness.raft_address(follower));
         for _ in 0..100 {
-            bench.node(leader).cluster.catch_up().await.unwrap();
+            harness.member(leader).cluster.catch_up().await.unwrap();
         }
-        let made = connections_to(bench.raft_address(follower)).saturating_sub(before);
-        assert!(made < 20, "{made} connections for 100 questions");
+        let new_connections = connections_to(harness.raft_address(follower)).saturating_sub(before);
+        assert!(
+            new_connections < 20,
+            "{new_connections} connections for 100 reads"
+        );
     });
 }

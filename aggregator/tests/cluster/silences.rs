@@ -1,14 +1,14 @@
-//! Silences apply in the whole cluster: any node accepts them, and every leader respects them.
+//! Silences are cluster-wide: any member accepts them, and every leader honors them.
 
 use tiercel_state::{Matchers, Silence, State, UserAction, UserActionError};
 use uuid::Uuid;
 
-use crate::agent::{Agent, Answer};
-use crate::bench::{Bench, ada, run, wait_until};
-use crate::receiver::{Behaviour, Receiver};
+use crate::agent::{Agent, BatchResponse};
+use crate::harness::{Harness, ada, run, wait_until};
+use crate::receiver::{Behavior, Receiver};
 
-fn silence(bench: &Bench, node: u64, matcher: &str) -> Silence {
-    let now = bench.node(node).cluster.now();
+fn silence(harness: &Harness, member_id: u64, matcher: &str) -> Silence {
+    let now = harness.member(member_id).cluster.now();
     Silence {
         id: Uuid::new_v4(),
         matchers: Matchers::new(vec![matcher.parse().unwrap()]),
@@ -22,34 +22,31 @@ fn silence(bench: &Bench, node: u64, matcher: &str) -> Silence {
     }
 }
 
-/// Once the cluster has confirmed a silence, it sends no matching notification, not even one that
-/// was already waiting for a retry. The fake receiver fails its first attempt and accepts all
-/// others. `send` takes the first sequence and the rule of each alert, and `Ack` has the last
-/// stored sequence.
+/// Once the cluster confirms a silence, it sends no matching notifications, even those already
+/// waiting for a retry.
 #[test]
-fn nothing_that_matches_goes_out_after_a_silence_is_acknowledged() {
+fn silence_suppresses_pending_and_new_notifications() {
     run(async {
-        let mut bench = Bench::new(3);
-        let receiver = Receiver::new([Behaviour::Fail]);
-        for id in bench.ids() {
-            bench.start_with(id, receiver.receivers()).await;
+        let mut harness = Harness::new(3);
+        let receiver = Receiver::new([Behavior::Fail]);
+        for id in harness.ids() {
+            harness.start_with(id, receiver.receivers()).await;
         }
-        let leader = bench.settle().await;
-        let follower = bench.ids().into_iter().find(|id| *id != leader).unwrap();
+        let leader = harness.settle().await;
+        let follower = harness.ids().into_iter().find(|id| *id != leader).unwrap();
 
         // The first attempt fails, so the notification about `noise` stays pending.
-        let mut agent = Agent::connect(&bench, leader, "web-1").await.unwrap();
-        assert_eq!(agent.send(1, &["noise"]).await, Answer::Ack(1));
+        let mut agent = Agent::connect(&harness, leader, "web-1").await.unwrap();
+        assert_eq!(agent.send(1, &["noise"]).await, BatchResponse::Ack(1));
         wait_until("a failed attempt", || {
-            (bench.node(leader).cluster.counters().retries == 1).then_some(())
+            (harness.member(leader).cluster.counters().retries == 1).then_some(())
         })
         .await;
 
-        // A silence, set through a follower, cancels that notification. The outer result is that of
-        // the replication, and the inner one that of the action itself.
-        let silence = silence(&bench, follower, "rule = noise");
+        // A silence created through a follower cancels that notification.
+        let silence = silence(&harness, follower, "rule = noise");
         let id = silence.id;
-        let follower_cluster = &bench.node(follower).cluster;
+        let follower_cluster = &harness.member(follower).cluster;
         follower_cluster
             .apply_user_action(ada(), UserAction::SetSilence(silence))
             .await
@@ -58,55 +55,52 @@ fn nothing_that_matches_goes_out_after_a_silence_is_acknowledged() {
         assert_eq!(
             follower_cluster.read(|state| state.silences().count()),
             1,
-            "who answers shows it too"
+            "the follower should see its own write"
         );
 
-        // The next `noise` is silenced, and only `shell` is delivered. Two notifications were
-        // created: the cancelled one, and that about `shell`. An imbalance of 0 means that the
-        // counters of the state add up.
-        assert_eq!(agent.send(2, &["noise", "shell"]).await, Answer::Ack(3));
+        // The next `noise` alert is silenced, and only `shell` is delivered. That makes two
+        // notifications, including the canceled one.
+        assert_eq!(
+            agent.send(2, &["noise", "shell"]).await,
+            BatchResponse::Ack(3)
+        );
         wait_until("the other alert", || {
-            (bench.node(leader).cluster.counters().delivered == 1).then_some(())
+            (harness.member(leader).cluster.counters().delivered == 1).then_some(())
         })
         .await;
-        let counters = bench.node(leader).cluster.counters();
+        let counters = harness.member(leader).cluster.counters();
         assert_eq!(
-            (
-                counters.silenced,
-                counters.cancelled,
-                counters.notifications
-            ),
+            (counters.silenced, counters.canceled, counters.notifications),
             (1, 1, 2)
         );
-        assert_eq!(bench.node(leader).cluster.read(State::imbalance), 0);
+        assert_eq!(harness.member(leader).cluster.read(State::imbalance), 0);
         let notified: Vec<_> = receiver
-            .seen()
+            .received()
             .iter()
-            .map(|seen| seen.content.rule().to_owned())
+            .map(|notification| notification.content.rule().to_owned())
             .collect();
         assert_eq!(
             notified,
             ["noise", "shell"],
-            "the one attempt before, and what is not silenced"
+            "expected only the failed attempt and the unsilenced alert"
         );
 
-        // The next leader knows the silence, and can end it. A second attempt finds it already
-        // over.
-        bench.kill(leader);
-        let next = bench.leader().await;
-        bench
-            .node(next)
+        // The new leader has the silence and can expire it, but only once.
+        harness.kill(leader);
+        let new_leader = harness.leader().await;
+        harness
+            .member(new_leader)
             .cluster
             .apply_user_action(ada(), UserAction::ExpireSilence { id })
             .await
             .unwrap()
             .unwrap();
-        let again = bench
-            .node(next)
+        let second_result = harness
+            .member(new_leader)
             .cluster
             .apply_user_action(ada(), UserAction::ExpireSilence { id })
             .await
             .unwrap();
-        assert_eq!(again, Err(UserActionError::Over));
+        assert_eq!(second_result, Err(UserActionError::Expired));
     });
 }

@@ -1,10 +1,10 @@
-//! Simulated agents: they keep numbered alerts until a quorum has stored them, and run the state
-//! machine of the real uplink.
+//! Simulated agents. They run the real uplink state machine and keep their alerts until a quorum
+//! has stored them.
 
 #[allow(
     dead_code,
     unreachable_pub,
-    reason = "the agent uses all of it, and shows it to others"
+    reason = "the real agent uses and exports all of it"
 )]
 #[path = "../../../node-agent/uplink/src/state_machine.rs"]
 mod state_machine;
@@ -20,25 +20,25 @@ use tiercel_aggregator::ingest::{EarlierBatch, Parser};
 use tiercel_alert::{Alert, FieldValue, Priority, Text, Timestamp};
 use tiercel_history::Lookup;
 use tiercel_proto::{Lane, Sequence};
-use tiercel_raft::{Admitted, NodeId, PROPOSE_TIMEOUT, ProposalForwarding as _, ProposeError};
+use tiercel_raft::{AdmitResult, MemberId, PROPOSE_TIMEOUT, ProposalForwarding as _, ProposeError};
 use tiercel_state::{AgentChange, AgentReport, AgentUpdate, AgentUpdates, Batch, BatchReply};
 use tokio::sync::mpsc;
 
 use self::state_machine::{Command, Input, Jitter, StateMachine};
-use super::history::Others;
+use super::history::SimulatedPeers;
 use super::invariant_checker::InvariantChecker;
 use super::lan::{Host, Lan};
 use super::node::POLICY;
 use super::snapshots::{Machine, SnapshotKind, Snapshots};
-// The uplink's state machine imports `StreamId` from a module with the name `spool`.
+// The uplink state machine imports `StreamId` from a module named `spool`.
 use super::spool::{self, StreamId};
 use super::up_to;
 
-/// Longest duration of a connection, after which the network breaks it.
-const CONNECTION_MS_MAX: u64 = 40_000;
+/// The maximum time before the network drops a connection.
+const CONNECTION_LIFETIME_MS_MAX: u64 = 40_000;
 
-/// Longest time between two alerts.
-const ALERT_MS_MAX: u64 = 800;
+/// The maximum interval between alerts.
+const ALERT_INTERVAL_MS_MAX: u64 = 800;
 
 pub(super) const RULES: u64 = 9;
 
@@ -46,13 +46,13 @@ pub(super) const RULES: u64 = 9;
 const COMMANDS: [&str; 2] = ["cat /etc/shadow", "id"];
 
 /// Number of alerts in a burst from one rule, enough to exceed its rate limit.
-const STORM_ALERTS: u64 = 15;
+const BURST_ALERTS: u64 = 15;
 
-/// How the simulation watches and kills the agent of one machine.
+/// Lets the simulation monitor and kill the agent on one machine.
 #[derive(Debug, Default)]
 pub(super) struct Controls {
     /// Number of unacked alerts.
-    pub(super) waiting: AtomicU64,
+    pub(super) unacked: AtomicU64,
     pub(super) is_killed: AtomicBool,
 }
 
@@ -60,19 +60,19 @@ pub(super) struct Controls {
 #[derive(Clone)]
 pub(super) struct Agent {
     pub(super) name: Text,
-    pub(super) nodes: Vec<NodeId>,
+    pub(super) member_ids: Vec<MemberId>,
     pub(super) lan: Lan,
     pub(super) checker: InvariantChecker,
     pub(super) parser: Arc<Parser>,
-    /// The controls of the machines of all agents.
+    /// The controls for every agent's machine.
     pub(super) machines: Arc<Mutex<Vec<Arc<Controls>>>>,
     /// The agent produces alerts until this time.
     pub(super) busy_until: Instant,
-    /// What the snapshots of the agent contain, if there are any.
+    /// The kind of VM snapshot taken of this agent, if any.
     pub(super) snapshot_kind: Option<SnapshotKind>,
 }
 
-/// The agent process, until it is killed or its machine is reverted.
+/// The agent process, which lives until it is killed or its machine is reverted.
 struct Process<'a> {
     agent: &'a Agent,
     uplink: StateMachine,
@@ -85,7 +85,7 @@ struct Process<'a> {
 enum ConnectionEvent {
     Connected,
     Disconnected,
-    Answer(Answer),
+    Response(Response),
 }
 
 struct Request {
@@ -95,23 +95,23 @@ struct Request {
 }
 
 #[derive(Debug)]
-struct Answer {
+struct Response {
     stream: StreamId,
-    result: Result<Admitted, ProposeError>,
-    /// What the history of the member has said about the batch, if it was asked.
+    result: Result<AdmitResult, ProposeError>,
+    /// The result of looking up the batch in the member's history, if a lookup was needed.
     lookup: Option<Lookup>,
 }
 
 impl Agent {
-    /// Runs the agent on a further machine.
+    /// Starts the agent on `machine`.
     pub(super) fn start(&self, machine: Machine, snapshots: Option<Snapshots>) {
         let controls = Arc::new(Controls::default());
         self.machines.lock().unwrap().push(controls.clone());
-        actix::spawn(self.clone().live(machine, snapshots, controls));
+        actix::spawn(self.clone().supervise(machine, snapshots, controls));
     }
 
-    /// Runs the agent, and runs it again after each kill and each revert.
-    async fn live(
+    /// Runs the agent and restarts it after every kill or revert.
+    async fn supervise(
         self,
         mut machine: Machine,
         mut snapshots: Option<Snapshots>,
@@ -119,22 +119,22 @@ impl Agent {
     ) {
         loop {
             match self.run(&mut machine, &mut snapshots, &controls).await {
-                Some(earlier) => machine = earlier,
+                Some(restored) => machine = restored,
                 None => {
                     self.checker.log(format!("{} was killed", self.name));
                     machine.spool.open();
                 }
             }
 
-            // No connection survives, not even in a snapshot with memory.
+            // Connections never survive, even in a memory snapshot.
             for lane in Lane::ALL {
                 machine.spool.rewind(lane);
             }
         }
     }
 
-    /// Produces and sends alerts until the agent is killed or its machine is reverted. In the second
-    /// case it returns the earlier machine.
+    /// Produces and sends alerts until the agent is killed or its machine is reverted. On a revert,
+    /// returns the restored machine.
     async fn run(
         &self,
         machine: &mut Machine,
@@ -142,7 +142,7 @@ impl Agent {
         controls: &Controls,
     ) -> Option<Machine> {
         let (sender, mut events) = mpsc::channel(64);
-        let addresses = self.nodes.iter().map(ToString::to_string).collect();
+        let addresses = self.member_ids.iter().map(ToString::to_string).collect();
         let uplink = StateMachine::new(addresses, Instant::now());
         let mut process = Process {
             agent: self,
@@ -156,29 +156,29 @@ impl Agent {
         let mut next_alert_at = Instant::now();
         while !controls.is_killed.swap(false, Ordering::Relaxed) {
             if let Some(snapshots) = snapshots
-                && let Some(earlier) = snapshots.step(self, process.machine)
+                && let Some(restored) = snapshots.step(self, process.machine)
             {
-                return Some(earlier);
+                return Some(restored);
             }
 
             // Produce the alerts that are due, at random intervals, until `busy_until`.
             let now = Instant::now();
             while next_alert_at <= now && now < self.busy_until {
                 process.produce();
-                next_alert_at += up_to(ALERT_MS_MAX);
+                next_alert_at += up_to(ALERT_INTERVAL_MS_MAX);
             }
 
-            // Let the uplink send, and publish the number of unacked alerts. After a batch, the
-            // next one may be ready at once.
+            // Tick the uplink and publish the unacked count. If a batch was sent, the next one may
+            // already be ready.
             let has_sent = process.tick_uplink(now);
-            let waiting = process.machine.spool.unacked().count();
-            controls.waiting.store(waiting as u64, Ordering::Relaxed);
+            let unacked = process.machine.spool.unacked().count();
+            controls.unacked.store(unacked as u64, Ordering::Relaxed);
             if has_sent {
                 continue;
             }
 
-            // Wait for an event of the connection until the next tick or alert is due, but between
-            // 1 and 500 ms. Events of earlier connections are ignored.
+            // Wait for a connection event until the next tick or alert is due, but for at least 1ms
+            // and at most 500ms. Ignore stale events from earlier connections.
             let next_tick_at = process.uplink.next_tick(now);
             let mut wake_at = next_tick_at.min(now + Duration::from_millis(500));
             if now < self.busy_until {
@@ -200,7 +200,7 @@ impl Process<'_> {
     fn produce(&mut self) {
         let rule = rand::rng().random_range(0..RULES);
         let count = if rand::rng().random_ratio(1, 20) {
-            STORM_ALERTS
+            BURST_ALERTS
         } else {
             1
         };
@@ -217,7 +217,7 @@ impl Process<'_> {
         self.machine.spool.append(alert);
     }
 
-    /// Ticks the uplink and executes its commands. Returns whether it asked to send a batch.
+    /// Ticks the uplink and executes its commands. Returns whether one of them was `Send`.
     fn tick_uplink(&mut self, now: Instant) -> bool {
         let unsent = Lane::ALL.map(|lane| self.machine.spool.has_unsent(lane));
         let commands = self.uplink.handle(Input::Tick { unsent }, now);
@@ -226,12 +226,12 @@ impl Process<'_> {
             .any(|command| matches!(command, Command::Send(_)));
         commands
             .into_iter()
-            .for_each(|command| self.carry_out(command, now));
+            .for_each(|command| self.execute(command, now));
         has_sent
     }
 
-    /// Passes an event of the connection to the state machine of the uplink, and executes the
-    /// resulting commands. The checker learns of each invalid response.
+    /// Feeds a connection event to the uplink state machine and executes the resulting commands.
+    /// Reports invalid responses to the checker.
     fn receive(&mut self, event: ConnectionEvent) {
         let now = Instant::now();
         let input = match event {
@@ -239,10 +239,10 @@ impl Process<'_> {
             ConnectionEvent::Disconnected => Input::Disconnected {
                 jitter: Jitter::from_bits(rand::random()),
             },
-            ConnectionEvent::Answer(answer) => {
+            ConnectionEvent::Response(response) => {
                 let name = &self.agent.name;
-                self.agent.checker.log(format!("{name} got {answer:?}"));
-                match self.handle_response(answer) {
+                self.agent.checker.log(format!("{name} got {response:?}"));
+                match self.handle_response(response) {
                     Ok(input) => input,
                     Err(violation) => {
                         return self
@@ -256,22 +256,22 @@ impl Process<'_> {
         let commands = self.uplink.handle(input, now);
         commands
             .into_iter()
-            .for_each(|command| self.carry_out(command, now));
+            .for_each(|command| self.execute(command, now));
     }
 
-    /// Converts a response to an input of the uplink, as the real worker does. Returns an error for a
-    /// response that a correct agent must never receive.
-    fn handle_response(&mut self, answer: Answer) -> Result<Input, String> {
-        let stream = answer.stream;
+    /// Converts a response to an uplink input, as the real worker does. Returns an error for any
+    /// response that a well-behaved agent must never receive.
+    fn handle_response(&mut self, response: Response) -> Result<Input, String> {
+        let stream = response.stream;
         let checker = &self.agent.checker;
-        match answer.lookup {
-            Some(Lookup::Found) => checker.count("batch of an earlier run found in the history"),
-            Some(Lookup::Absent) => checker.count("batch of a clone not found in the history"),
-            Some(Lookup::Unknown) => return Ok(self.repeat_unconfirmed(stream)),
+        match response.lookup {
+            Some(Lookup::Found) => checker.count("earlier run's batch found in history"),
+            Some(Lookup::Absent) => checker.count("clone's batch not found in history"),
+            Some(Lookup::Unknown) => return Ok(self.resend_unconfirmed(stream)),
             None => {}
         }
 
-        match answer
+        match response
             .result
             .map(|admitted| admitted.replies.first().copied())
         {
@@ -285,15 +285,17 @@ impl Process<'_> {
             }
             Ok(Some(BatchReply::Conflict)) => self.resolve_conflict(stream),
             Ok(Some(BatchReply::Gap { expected })) => Ok(rejected(stream, 0, Some(expected))),
-            Ok(reply @ (Some(BatchReply::Full) | None)) => Err(format!("was answered {reply:?}")),
+            Ok(reply @ (Some(BatchReply::Full) | None)) => {
+                Err(format!("unexpected reply {reply:?}"))
+            }
             Err(ProposeError::Unknown) => Ok(rejected(stream, 100, None)),
             Err(_) => Ok(rejected(stream, 500, None)),
         }
     }
 
-    /// Checks an ack against the spool. `time` is the time of the alert that the cluster has under
-    /// the sequence `through`. If the spool contradicts that, the stream gets new IDs instead of
-    /// being acked.
+    /// Checks an ack against the spool. `time` is the timestamp of the alert that the cluster
+    /// stored at sequence number `through`. If the spool disagrees, the stream gets new IDs instead
+    /// of being acked.
     fn verify(
         &mut self,
         stream: StreamId,
@@ -306,21 +308,23 @@ impl Process<'_> {
         Ok(Input::Acked { stream, through })
     }
 
-    /// Sends alerts under new IDs because the history of a member has a gap, and cannot confirm them.
-    fn repeat_unconfirmed(&mut self, stream: StreamId) -> Input {
+    /// Resends alerts under new IDs when a gap in the member's history prevents confirming them.
+    fn resend_unconfirmed(&mut self, stream: StreamId) -> Input {
         let checker = &self.agent.checker;
-        checker.count("batch repeated because of a gap in the history");
+        checker.count("batch resent because of a history gap");
 
         let unacked = self.machine.spool.unacked_in(stream);
-        checker.with_ledger(|ledger| ledger.copy(unacked));
+        checker.with_ledger(|ledger| ledger.allow_duplicates(unacked));
         self.machine.spool.rename(stream);
         rejected(stream, 0, None)
     }
 
-    /// Gives a stream whose IDs belong to other alerts new IDs.
+    /// Assigns new IDs to a stream whose IDs are already used by other alerts.
     fn resolve_conflict(&mut self, stream: StreamId) -> Result<Input, String> {
-        if !self.can_repeat_ids() {
-            return Err(format!("has a conflict in {stream:?}, but repeats no IDs"));
+        if !self.can_reuse_ids() {
+            return Err(format!(
+                "conflict in {stream:?}, although the agent never reuses IDs"
+            ));
         }
         if self.machine.spool.rename(stream) {
             self.agent.checker.count("renamed stream");
@@ -328,42 +332,39 @@ impl Process<'_> {
         Ok(rejected(stream, 0, None))
     }
 
-    fn can_repeat_ids(&self) -> bool {
+    fn can_reuse_ids(&self) -> bool {
         self.agent.snapshot_kind == Some(SnapshotKind::Memory)
     }
 
-    /// Executes a command of the uplink's state machine, with the simulated network and spool.
-    fn carry_out(&mut self, command: Command, now: Instant) {
+    /// Executes an uplink command against the simulated network and spool.
+    fn execute(&mut self, command: Command, now: Instant) {
         match command {
             Command::Connect { address } => {
-                // The events of a connection carry the number of its attempt, so that late events
-                // of earlier connections can be ignored. A simulated address is just the ID of a
-                // node.
+                // Events carry the attempt number so that stale ones can be ignored. A simulated
+                // address is just a member ID.
                 self.attempt += 1;
                 let (requests, to_send) = mpsc::channel(64);
                 self.requests = Some(requests);
                 let connection = Connection {
                     lan: self.agent.lan.clone(),
-                    node: address.parse().unwrap(),
+                    member_id: address.parse().unwrap(),
                     attempt: self.attempt,
                     events: self.events.clone(),
                 };
                 tokio::spawn(connection.run(to_send));
             }
 
-            // Dropping the sender closes the connection, which then reports its end itself.
+            // Dropping the sender closes the connection, which then reports the disconnect.
             Command::Disconnect { .. } => self.requests = None,
             Command::Send(lane) => self.send(lane, now),
             Command::SendHeartbeat => self.send_heartbeat(now),
             Command::Ack { stream, through } => self.machine.spool.ack(stream, through),
-            // The cluster has named the sequence that it expects next.
-            Command::Expect { stream, sequence } => self.expect(stream, sequence),
-            // All unacked alerts of the lane count as unsent again.
+            Command::Expect { stream, sequence } => self.check_expected_sequence(stream, sequence),
             Command::Rewind(lane) => self.machine.spool.rewind(lane),
         }
     }
 
-    /// Sends the next batch of unsent alerts of the lane.
+    /// Sends the lane's next batch of unsent alerts.
     fn send(&mut self, lane: Lane, now: Instant) {
         let Some(next) = self.machine.spool.next_batch(lane) else {
             return;
@@ -382,35 +383,39 @@ impl Process<'_> {
             batch,
         };
 
-        // If the connection is closed, its end is reported separately.
+        // A closed connection is reported separately.
         if let Some(requests) = &self.requests {
             drop(requests.try_send(request));
         }
     }
 
-    /// Sends a heartbeat, but only as long as the agent produces alerts. At its end the simulation
-    /// waits until the log stops growing, which further heartbeats would prevent.
+    /// Sends a heartbeat, but only while the agent is producing alerts. Later heartbeats would keep
+    /// the log growing and prevent the simulation from going idle.
     fn send_heartbeat(&self, now: Instant) {
         let Agent { name, lan, .. } = self.agent;
         if now < self.agent.busy_until {
-            update_agent(lan, name.clone(), AgentChange::Heartbeat(report_of(name)));
+            update_agent(
+                lan,
+                name.clone(),
+                AgentChange::Heartbeat(heartbeat_report(name)),
+            );
         }
     }
 
-    /// Checks that the cluster does not ask again for alerts that it has acked.
-    fn expect(&self, id: StreamId, expected: Sequence) {
+    /// Checks that the cluster doesn't request alerts that it already acked.
+    fn check_expected_sequence(&self, id: StreamId, expected: Sequence) {
         let next = self.machine.spool.first_unacked(id);
         if expected < next {
             let violation = format!(
-                "the cluster acknowledged {id:?} before {next}, and expects {expected} now"
+                "the cluster acked everything in {id:?} before {next}, but now expects {expected}"
             );
             self.agent.checker.report_violation(violation);
         }
     }
 }
 
-/// Returns the status in the heartbeats of an honest agent.
-pub(super) fn report_of(name: &Text) -> AgentReport {
+/// Returns the status that an honest agent sends in its heartbeats.
+pub(super) fn heartbeat_report(name: &Text) -> AgentReport {
     AgentReport {
         boot_id: format!("boot of {name}").into(),
         addresses: vec![name.replace("web-", "192.0.2.").into()],
@@ -418,8 +423,8 @@ pub(super) fn report_of(name: &Text) -> AgentReport {
     }
 }
 
-/// Proposes a change of an agent, as the leader's monitor does after a heartbeat or a goodbye. The
-/// real monitor cannot run here, because it forwards heartbeats over the real network.
+/// Proposes an agent update, as the leader's monitor does after a heartbeat or goodbye. The real
+/// monitor can't run here because it forwards heartbeats over the real network.
 pub(super) fn update_agent(lan: &Lan, agent: Text, change: AgentChange) {
     let Some(leader) = lan.leader() else { return };
     let at = leader.cluster.now();
@@ -440,11 +445,11 @@ pub(super) fn update_agent(lan: &Lan, agent: Text, change: AgentChange) {
 
 /// Returns a random alert. Its fields have few possible values, so many alerts share a finding.
 pub(super) fn random_alert(hostname: &Text, rule: u64, time_nanos: u64) -> Alert {
-    let random = &mut rand::rng();
+    let rng = &mut rand::rng();
 
-    // On the host, in a container, or in the workload `cart`, which has a pod on each host: host
-    // `web-1` runs the pod `cart-1`.
-    let place = match random.random_range(0..3) {
+    // The alert happens on the host, in a container, or in the `cart` workload, which has one pod
+    // per host (`cart-1` runs on `web-1`).
+    let resource_fields = match rng.random_range(0..3) {
         0 => vec![],
         1 => vec![("container.name", "db".to_owned())],
         _ => vec![
@@ -452,13 +457,10 @@ pub(super) fn random_alert(hostname: &Text, rule: u64, time_nanos: u64) -> Alert
             ("k8s.pod.name", hostname.replace("web", "cart")),
         ],
     };
-    let command = (
-        "proc.cmdline",
-        (*COMMANDS.choose(random).unwrap()).to_owned(),
-    );
+    let command = ("proc.cmdline", (*COMMANDS.choose(rng).unwrap()).to_owned());
     let field = |(name, value): (&str, String)| (name.into(), FieldValue::Text(value.into()));
     let priority = *[Priority::Critical, Priority::Error, Priority::Notice]
-        .choose(random)
+        .choose(rng)
         .unwrap();
     Alert {
         time: Timestamp(time_nanos),
@@ -467,25 +469,29 @@ pub(super) fn random_alert(hostname: &Text, rule: u64, time_nanos: u64) -> Alert
         source: "syscall".into(),
         hostname: hostname.clone(),
         output: format!("alert {time_nanos}").into(),
-        fields: place.into_iter().chain([command]).map(field).collect(),
+        fields: resource_fields
+            .into_iter()
+            .chain([command])
+            .map(field)
+            .collect(),
         tags: [].into(),
         processes: Vec::new(),
     }
 }
 
-/// Returns the input for a rejected batch, after which the lane pauses.
-fn rejected(stream: StreamId, pause_ms: u64, expected: Option<Sequence>) -> Input {
+/// Returns the input for a rejected batch, which makes the lane back off.
+fn rejected(stream: StreamId, delay_ms: u64, expected: Option<Sequence>) -> Input {
     Input::Rejected {
         lane: stream.lane,
         stream: Some(stream),
-        pause: Duration::from_millis(pause_ms),
+        pause: Duration::from_millis(delay_ms),
         expected,
     }
 }
 
 struct Connection {
     lan: Lan,
-    node: NodeId,
+    member_id: MemberId,
     attempt: u64,
     events: mpsc::Sender<(u64, ConnectionEvent)>,
 }
@@ -493,72 +499,71 @@ struct Connection {
 impl Connection {
     async fn run(self, mut requests: mpsc::Receiver<Request>) {
         tokio::time::sleep(up_to(10)).await;
-        if let Some(host) = self.lan.host(self.node) {
-            self.log(ConnectionEvent::Connected).await;
-            let mut unanswered = FuturesOrdered::new();
-            let breaks = tokio::time::sleep(up_to(CONNECTION_MS_MAX));
-            tokio::pin!(breaks);
+        if let Some(host) = self.lan.host(self.member_id) {
+            self.emit(ConnectionEvent::Connected).await;
+            let mut in_flight = FuturesOrdered::new();
+            let disconnect_timer = tokio::time::sleep(up_to(CONNECTION_LIFETIME_MS_MAX));
+            tokio::pin!(disconnect_timer);
             loop {
                 tokio::select! {
-                    () = &mut breaks => break,
+                    () = &mut disconnect_timer => break,
                     () = host.power.cancelled() => break,
-                    Some(answer) = unanswered.next(), if !unanswered.is_empty() => {
-                        self.log(ConnectionEvent::Answer(answer)).await;
+                    Some(response) = in_flight.next(), if !in_flight.is_empty() => {
+                        self.emit(ConnectionEvent::Response(response)).await;
                     }
                     request = requests.recv() => {
                         let Some(request) = request else { break };
-                        unanswered.push_back(answer(self.lan.clone(), host.clone(), request));
+                        in_flight.push_back(handle_request(self.lan.clone(), host.clone(), request));
                     }
                 }
             }
         }
-        self.log(ConnectionEvent::Disconnected).await;
+        self.emit(ConnectionEvent::Disconnected).await;
     }
 
-    async fn log(&self, event: ConnectionEvent) {
-        // After a kill, the channel is closed.
+    async fn emit(&self, event: ConnectionEvent) {
+        // The channel is closed if the agent was killed.
         drop(self.events.send((self.attempt, event)).await);
     }
 }
 
-/// Answers a batch as the session of a member does.
-async fn answer(lan: Lan, host: Host, request: Request) -> Answer {
+/// Handles a batch the way a member's session does.
+async fn handle_request(lan: Lan, host: Host, request: Request) -> Response {
     let mut result = submit(&lan, &host, request.batch).await;
 
     let mut lookup = None;
     if let Some(earlier) = request.earlier {
-        let history = host.history.replica(Others {
+        let history = host.history.replica(SimulatedPeers {
             lan,
             run: host.run,
             cluster: None,
         });
-        let turn = std::future::ready(());
+        let permit = std::future::ready(());
         lookup = earlier
-            .verify(&mut result, &host.cluster, history, turn)
+            .verify(&mut result, &host.cluster, history, permit)
             .await;
     }
 
-    Answer {
+    Response {
         stream: request.stream,
         result,
         lookup,
     }
 }
 
-/// Submits a batch to a node, which forwards it to the leader if necessary.
-async fn submit(lan: &Lan, host: &Host, batch: Batch) -> Result<Admitted, ProposeError> {
+/// Submits a batch to a member, which forwards it to the leader if necessary.
+async fn submit(lan: &Lan, host: &Host, batch: Batch) -> Result<AdmitResult, ProposeError> {
     let Err(ProposeError::NotLeader {
         leader: Some((leader, _)),
-    }) = host.cluster.leads()
+    }) = host.cluster.ensure_leader()
     else {
         return host.submitter.admit(vec![batch]).await;
     };
-    // One batch at a time, as in the real batcher: batches that overtake each other would look like
-    // gaps.
-    let _turn = host.handing_over.lock().await;
+    // Forward one batch at a time, like the real batcher. Reordered batches would look like gaps.
+    let _guard = host.forward_lock.lock().await;
     let work = |host: Host| async move { host.submitter.admit(vec![batch]).await };
-    match tokio::time::timeout(PROPOSE_TIMEOUT, lan.ask(host.run, leader, work)).await {
-        Ok(Ok(answer)) => answer,
+    match tokio::time::timeout(PROPOSE_TIMEOUT, lan.request(host.run, leader, work)).await {
+        Ok(Ok(response)) => response,
         Ok(Err(_)) | Err(_) => Err(ProposeError::Unknown),
     }
 }

@@ -9,34 +9,34 @@ use rand::Rng as _;
 use rand::seq::{IndexedMutRandom as _, IndexedRandom as _};
 
 use super::lan::Lan;
-use super::receiver::Behaviour;
+use super::receiver::Behavior;
 use super::{Simulation, up_to};
-use tiercel_raft::{Member, NodeId};
+use tiercel_raft::{Member, MemberId};
 
-/// Longest time between two changes.
-const PAUSE_MS_MAX: u64 = 2_000;
+/// The maximum interval between faults or repairs.
+const INTERVAL_MS_MAX: u64 = 2_000;
 
-/// Largest error that all wall clocks have together, in seconds.
+/// The maximum offset applied to all wall clocks at once.
 const CLOCK_SECONDS_MAX: u64 = 1_200;
 
 /// Number of faults of each kind.
 pub(super) type Faults = BTreeMap<&'static str, u32>;
 
 impl Simulation {
-    /// Causes a random fault or repairs one.
+    /// Injects or repairs a random fault.
     pub(super) async fn inject_fault(&mut self) {
-        let random = &mut rand::rng();
-        tokio::time::sleep(up_to(PAUSE_MS_MAX)).await;
+        let rng = &mut rand::rng();
+        tokio::time::sleep(up_to(INTERVAL_MS_MAX)).await;
 
         // The width of each range is the weight of its fault.
-        let fault = match random.random_range(0..23) {
+        let fault = match rng.random_range(0..23) {
             20 => self.inject_history_fault().await,
             21..23 => {
-                let is_down = random.random();
+                let is_down = rng.random();
                 self.setup.archive.mode.set(if is_down {
-                    Behaviour::Down
+                    Behavior::Down
                 } else {
-                    Behaviour::Well
+                    Behavior::Healthy
                 });
                 if is_down {
                     "archive"
@@ -48,11 +48,11 @@ impl Simulation {
             6..12 => self.inject_network_fault(),
             12..16 => {
                 let receivers: Vec<_> = self.setup.receivers.iter().collect();
-                let (name, (mode, _)) = *receivers.choose(random).unwrap();
-                let behaviour = *Behaviour::ALL.choose(random).unwrap();
-                mode.set(behaviour);
-                self.setup.checker.log(format!("{name} is {behaviour:?}"));
-                if behaviour == Behaviour::Well {
+                let (name, (mode, _)) = *receivers.choose(rng).unwrap();
+                let behavior = *Behavior::ALL.choose(rng).unwrap();
+                mode.set(behavior);
+                self.setup.checker.log(format!("{name} is {behavior:?}"));
+                if behavior == Behavior::Healthy {
                     "repaired receiver"
                 } else {
                     "receiver"
@@ -60,13 +60,13 @@ impl Simulation {
             }
             16..=18 => {
                 let machines = self.machines.lock().unwrap();
-                let controls = machines.choose(random).unwrap();
+                let controls = machines.choose(rng).unwrap();
                 controls.is_killed.store(true, Ordering::Relaxed);
                 "killed agent"
             }
             // Only 19 is left.
             _ => {
-                let ahead = Duration::from_secs(random.random_range(0..CLOCK_SECONDS_MAX));
+                let ahead = Duration::from_secs(rng.random_range(0..CLOCK_SECONDS_MAX));
                 self.setup.clocks.set_all_ahead(ahead);
                 "all clocks"
             }
@@ -75,36 +75,40 @@ impl Simulation {
     }
 
     async fn inject_power_fault(&mut self) -> &'static str {
-        let random = &mut rand::rng();
-        if random.random_range(0..5) == 0 {
-            // All nodes at once, as in a power failure of the building.
+        let rng = &mut rand::rng();
+        if rng.random_range(0..5) == 0 {
+            // Simulate a site-wide power failure.
             let setup = &self.setup;
-            futures::future::join_all(self.nodes.iter_mut().map(|node| node.cut_power(setup)))
-                .await;
+            futures::future::join_all(
+                self.members
+                    .iter_mut()
+                    .map(|member| member.cut_power(setup)),
+            )
+            .await;
             return "power cut everywhere";
         }
-        let node = self.nodes.choose_mut(random).unwrap();
-        if node.cluster().is_some() {
-            node.cut_power(&self.setup).await;
+        let member = self.members.choose_mut(rng).unwrap();
+        if member.cluster().is_some() {
+            member.cut_power(&self.setup).await;
             return "power cut";
         }
         self.power_on().await;
         "repaired power"
     }
 
-    /// Cuts the power of a random node. If the other nodes have copies of all its alerts, also
-    /// damages its history or replaces the node. Returns the name of the fault.
+    /// Cuts power to a random member. If all of its alerts are replicated elsewhere, also corrupts
+    /// its history or replaces the member. Returns the fault's name.
     async fn inject_history_fault(&mut self) -> &'static str {
-        let at = rand::rng().random_range(0..self.nodes.len());
-        self.nodes[at].cut_power(&self.setup).await;
+        let index = rand::rng().random_range(0..self.members.len());
+        self.members[index].cut_power(&self.setup).await;
 
-        // Damage may lose alerts for good unless each of them is also in another history.
+        // Corruption could lose alerts permanently unless every alert is also in another history.
         let mut histories: Vec<_> = self
-            .nodes
+            .members
             .iter()
-            .filter_map(|node| node.history.clone())
+            .filter_map(|member| member.history.clone())
             .collect();
-        let history = histories.remove(at);
+        let history = histories.remove(index);
         let elsewhere: BTreeSet<_> = histories
             .iter()
             .filter_map(|history| history.alerts())
@@ -117,91 +121,89 @@ impl Simulation {
             return "power cut";
         }
 
-        // At most one node is replaced, because agents know only the original members.
+        // Replace at most one member, because agents know only the original members.
         let has_only_original_members = self
-            .nodes
+            .members
             .iter()
-            .all(|node| self.setup.members.contains_key(&node.id));
+            .all(|member| self.setup.members.contains_key(&member.id));
         if rand::rng().random() && has_only_original_members {
-            // An empty node with the next ID starts, and a task makes it a voter in place of the
-            // old one.
-            let id = self.nodes.len() as NodeId + 1;
-            self.nodes[at].replace(id);
-            self.nodes[at].start(&self.setup).await;
-            actix::spawn(replace(
+            // Start an empty member with the next ID, and spawn a task that swaps it in as a voter.
+            let id = self.members.len() as MemberId + 1;
+            self.members[index].replace(id);
+            self.members[index].start(&self.setup).await;
+            actix::spawn(replace_voter(
                 self.setup.lan.clone(),
-                self.nodes[at].id,
-                self.nodes.iter().map(|it| it.id).collect(),
+                self.members[index].id,
+                self.members.iter().map(|member| member.id).collect(),
             ));
             return "replaced member";
         }
 
-        history.damage();
+        history.corrupt();
         self.power_on().await;
-        "damaged history"
+        "corrupt history"
     }
 
-    /// Starts all nodes without power, and restarts those that have failed.
+    /// Starts all powered-off members and restarts failed ones.
     pub(super) async fn power_on(&mut self) {
-        for node in &mut self.nodes {
-            if node
+        for member in &mut self.members {
+            if member
                 .cluster()
                 .is_some_and(|cluster| cluster.failed().now_or_never().is_some())
             {
-                node.cut_power(&self.setup).await;
+                member.cut_power(&self.setup).await;
             }
         }
-        for node in self
-            .nodes
+        for member in self
+            .members
             .iter_mut()
-            .filter(|node| node.cluster().is_none())
+            .filter(|member| member.cluster().is_none())
         {
-            node.start(&self.setup).await;
+            member.start(&self.setup).await;
         }
     }
 
-    /// Cuts, degrades or repairs the network at random, and returns the name of the fault.
+    /// Randomly partitions, degrades or repairs the network. Returns the fault's name.
     fn inject_network_fault(&mut self) -> &'static str {
-        let random = &mut rand::rng();
+        let rng = &mut rand::rng();
         let lan = &self.setup.lan;
-        let ids: Vec<NodeId> = self.nodes.iter().map(|node| node.id).collect();
+        let ids: Vec<MemberId> = self.members.iter().map(|member| member.id).collect();
 
-        // All directed connections between the nodes.
-        let ways = || {
+        // All directed links between members.
+        let links = || {
             ids.iter()
                 .flat_map(|from| ids.iter().map(move |to| (*from, *to)))
         };
 
-        // Faults affect the leader, because its loss has the greatest effect. Without a leader,
-        // they affect the first node.
-        let leader = self.nodes.iter().find(|node| {
-            node.cluster()
-                .is_some_and(|cluster| cluster.leads().is_ok())
+        // Target the leader, whose loss is the most disruptive. Fall back to the first member if
+        // there is no leader.
+        let leader = self.members.iter().find(|member| {
+            member
+                .cluster()
+                .is_some_and(|cluster| cluster.ensure_leader().is_ok())
         });
-        let chosen = leader.map_or(ids[0], |leader| leader.id);
-        match random.random_range(0..8) {
-            // Cut the chosen node off in both directions, or in only one.
-            0 => lan.cut(ways().filter(|(from, to)| *from == chosen || *to == chosen)),
-            1 => lan.cut(ways().filter(|(from, _)| *from == chosen)),
-            2 => lan.cut(ways().filter(|(_, to)| *to == chosen)),
-            // Split the nodes into two random sides.
+        let target = leader.map_or(ids[0], |leader| leader.id);
+        match rng.random_range(0..8) {
+            // Isolate the target in one or both directions.
+            0 => lan.set_cut_links(links().filter(|(from, to)| *from == target || *to == target)),
+            1 => lan.set_cut_links(links().filter(|(from, _)| *from == target)),
+            2 => lan.set_cut_links(links().filter(|(_, to)| *to == target)),
+            // Split the members into two random partitions.
             3 => {
-                let side: BTreeMap<_, bool> = ids.iter().map(|id| (*id, random.random())).collect();
-                lan.cut(ways().filter(|(from, to)| side[from] != side[to]));
+                let side: BTreeMap<_, bool> = ids.iter().map(|id| (*id, rng.random())).collect();
+                lan.set_cut_links(links().filter(|(from, to)| side[from] != side[to]));
             }
 
-            // The quality is the percentage of lost messages and the longest delay in milliseconds.
             4 => {
-                lan.set_quality(random.random_range(5..40), random.random_range(2..50));
+                lan.set_quality(rng.random_range(5..40), rng.random_range(2..50));
                 return "lossy lan";
             }
             5 => {
-                lan.set_quality(0, random.random_range(100..600));
+                lan.set_quality(0, rng.random_range(100..600));
                 return "slow lan";
             }
             _ => {
-                // Each call of `cut` restores all connections that it does not name.
-                lan.cut([]);
+                lan.set_cut_links([]);
                 lan.set_quality(0, 2);
                 return "repaired lan";
             }
@@ -210,23 +212,27 @@ impl Simulation {
     }
 }
 
-/// Keeps asking the current leader to make `voters` the voters. Never returns, because a membership
-/// change can be lost when its leader fails.
-async fn replace(lan: Lan, new: NodeId, voters: BTreeSet<NodeId>) {
+/// Keeps proposing `voters` to the current leader. Never returns, because a membership change can
+/// be lost when the leader fails.
+async fn replace_voter(lan: Lan, new_id: MemberId, voters: BTreeSet<MemberId>) {
     loop {
         tokio::time::sleep(Duration::from_millis(500)).await;
         let Some(leader) = lan.leader() else { continue };
-        let known = leader
+        let current_voters = leader
             .cluster
             .status()
             .members
             .into_iter()
             .filter(|member| member.is_voter);
-        if known.map(|member| member.node).collect::<BTreeSet<_>>() != voters {
+        if current_voters
+            .map(|member| member.member_id)
+            .collect::<BTreeSet<_>>()
+            != voters
+        {
             let change = async {
                 leader
                     .raft
-                    .add_learner(new, Member::at("new:5051", "new:5050"), false)
+                    .add_learner(new_id, Member::at("new:5051", "new:5050"), false)
                     .await?;
                 leader.raft.change_membership(voters.clone(), false).await
             };

@@ -1,4 +1,4 @@
-//! The production history of a node, with its writer in a task, and an archive.
+//! The production alert history, with its writer driven by a task, and a simulated archive.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -21,9 +21,9 @@ use tokio_util::sync::CancellationToken;
 
 use super::invariant_checker::InvariantChecker;
 use super::lan::{Lan, Run};
-use super::receiver::{Behaviour, ResponseMode};
+use super::receiver::{Behavior, ResponseMode};
 
-/// The history of one run of a node.
+/// A member's history during one run.
 pub(super) struct DrivenHistory {
     pub(super) history: Arc<History>,
     writer: Mutex<Writer>,
@@ -32,9 +32,9 @@ pub(super) struct DrivenHistory {
 }
 
 impl DrivenHistory {
-    /// Opens the history of a node for a new run, and drives its writer at random intervals until
-    /// the power is cut. The new history uses a copy of the previous run's files, because tasks of
-    /// that run may still have the originals open.
+    /// Opens a member's history for a new run and drives its writer at random intervals until power
+    /// is cut. Works on a copy of the previous run's files, because that run's tasks may still have
+    /// the originals open.
     pub(super) fn open(
         previous: Option<&Self>,
         checker: &InvariantChecker,
@@ -60,8 +60,7 @@ impl DrivenHistory {
             directory,
         });
 
-        // The writer has no thread of its own. This task lets it write its queue, after pauses of
-        // up to 400 ms.
+        // The writer has no thread of its own, so this task drains its queue.
         let driven = Arc::clone(&opened);
         tokio::spawn(power.clone().run_until_cancelled_owned(async move {
             loop {
@@ -78,29 +77,33 @@ impl DrivenHistory {
         let mut files = Vec::from_iter(
             fs::read_dir(self.directory.path().join(DIRECTORY))
                 .unwrap()
-                .map(|it| it.unwrap().path()),
+                .map(|entry| entry.unwrap().path()),
         );
         files.sort();
         files
     }
 
-    /// Deletes all files, as with a new disk, or changes a byte of one.
-    pub(super) fn damage(&self) {
-        let (files, random) = (self.files(), &mut rand::rng());
-        let Some(path) = files.choose(random).cloned().filter(|_| random.random()) else {
+    /// Either deletes all files, as if the disk had been replaced, or corrupts one byte of one
+    /// file.
+    pub(super) fn corrupt(&self) {
+        let (files, rng) = (self.files(), &mut rand::rng());
+        let Some(path) = files.choose(rng).cloned().filter(|_| rng.random()) else {
             return files.iter().for_each(|path| fs::remove_file(path).unwrap());
         };
         let mut bytes = fs::read(&path).unwrap();
-        let at = random.random_range(0..bytes.len());
-        bytes[at] ^= 0x55;
+        let offset = rng.random_range(0..bytes.len());
+        bytes[offset] ^= 0x55;
         fs::write(path, bytes).unwrap();
     }
 
-    /// Reads all alerts in this node's own files. Returns `None` if the files are damaged.
+    /// Reads all alerts from this member's local files. Returns `None` if the files are corrupt.
     pub(super) fn alerts(&self) -> Option<Vec<AlertId>> {
-        let replica = self.history.replica(Others {
+        let replica = self.history.replica(SimulatedPeers {
             lan: Lan::default(),
-            run: Run { node: 0, number: 0 },
+            run: Run {
+                member_id: 0,
+                number: 0,
+            },
             cluster: None,
         });
         let page = replica
@@ -132,16 +135,16 @@ impl AlertSink for DrivenHistory {
     }
 }
 
-/// The other nodes, over the simulated network.
+/// The other members, reached over the simulated network.
 #[derive(Clone)]
-pub(super) struct Others {
+pub(super) struct SimulatedPeers {
     pub(super) lan: Lan,
     pub(super) run: Run,
-    /// With `None`, the history has no peers and reads only its own files.
+    /// If `None`, the history has no peers and reads only local files.
     pub(super) cluster: Option<Cluster>,
 }
 
-impl Members for Others {
+impl Members for SimulatedPeers {
     type Error = anyhow::Error;
 
     fn others(&self) -> Vec<u64> {
@@ -151,8 +154,8 @@ impl Members for Others {
             .collect()
     }
 
-    async fn ask(&self, node: u64, request: Bytes) -> Result<Bytes, Self::Error> {
-        let response = self.lan.ask(self.run, node, |host| async move {
+    async fn request(&self, member_id: u64, request: Bytes) -> Result<Bytes, Self::Error> {
+        let response = self.lan.request(self.run, member_id, |host| async move {
             host.history.respond(&request)
         });
         let response = tokio::time::timeout(Duration::from_secs(2), response).await?;
@@ -164,7 +167,8 @@ impl Members for Others {
     }
 }
 
-/// An archive that accepts alerts only while its mode is `Behaviour::Well`. Clones share it.
+/// An archive that accepts alerts only while its mode is `Behavior::Healthy`. Clones share their
+/// state.
 #[derive(Debug, Clone, Default)]
 pub(super) struct SimulatedArchive {
     pub(super) mode: ResponseMode,
@@ -188,7 +192,7 @@ impl Archive for SimulatedArchive {
     ) -> BoxFuture<'a, Result<Vec<RejectedAlert>, DeliveryError>> {
         async move {
             tokio::time::sleep(super::up_to(500)).await;
-            if self.mode.behaviour() != Behaviour::Well {
+            if self.mode.behavior() != Behavior::Healthy {
                 let source = anyhow::anyhow!("connection refused");
                 return Err(DeliveryError::Retryable {
                     after: None,

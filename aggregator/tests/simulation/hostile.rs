@@ -1,8 +1,8 @@
-//! An agent with a valid certificate that tries to change what the cluster knows about other agents,
-//! and the check that it changes nothing.
+//! An agent with a valid certificate that tries to tamper with the cluster's data about other
+//! agents, and the check that it never succeeds.
 //!
-//! It knows the IDs of all stored alerts. Its alerts stay out of Kubernetes workloads, whose incidents
-//! belong to all nodes.
+//! The attacker knows the IDs of all stored alerts. It avoids Kubernetes workloads, whose incidents
+//! are shared by all nodes.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -19,20 +19,20 @@ use tiercel_state::{
     Item, Numbering, Record, Reply, State,
 };
 
-use super::agent::{random_alert, report_of, update_agent};
+use super::agent::{heartbeat_report, random_alert, update_agent};
 use super::invariant_checker::InvariantChecker;
 use super::lan::Lan;
 use super::node::POLICY;
-use super::spool::{StreamId, alert_item, message, skipped_item};
+use super::spool::{StreamId, alert_item, batch_message, skipped_item};
 use super::up_to;
 
-/// The name in the certificate of the hostile agent.
+/// The name in the hostile agent's certificate.
 pub(super) const NAME: &str = "mallory";
 
-/// Longest time between two attacks.
-const PAUSE_MS_MAX: u64 = 1_200;
+/// The maximum interval between attacks.
+const INTERVAL_MS_MAX: u64 = 1_200;
 
-/// Number of new spool IDs in a flood. It exceeds the limit for the spools of one agent.
+/// The number of new spool IDs in a flood. This exceeds the per-agent spool limit.
 const FLOOD_SPOOLS: usize = 140;
 
 pub(super) struct HostileAgent {
@@ -41,19 +41,19 @@ pub(super) struct HostileAgent {
     pub(super) parser: Arc<Parser>,
 }
 
-/// What the state knows about the honest agents.
-struct HonestPart {
+/// The part of the state that belongs to honest agents.
+struct HonestState {
     agents: Vec<(Text, Agent)>,
     incidents: Vec<Arc<Incident>>,
-    /// For each stream, the reply to a batch that is far ahead. It names the expected sequence.
+    /// Each stream's reply to a probe batch, which reveals the expected sequence number.
     producers: Vec<BatchReply>,
 }
 
 impl HostileAgent {
-    /// Attacks until this time.
-    pub(super) async fn live(self, busy_until: Instant) {
+    /// Attacks until `busy_until`.
+    pub(super) async fn run(self, busy_until: Instant) {
         while Instant::now() < busy_until {
-            tokio::time::sleep(up_to(PAUSE_MS_MAX)).await;
+            tokio::time::sleep(up_to(INTERVAL_MS_MAX)).await;
             let latest = self.checker.latest_honest_records();
             let Some(victim) = latest.choose(&mut rand::rng()) else {
                 continue;
@@ -61,16 +61,16 @@ impl HostileAgent {
 
             // The width of each range is the weight of its attack.
             match rand::random_range(0..12) {
-                0..5 => self.submit("hostile IDs", vec![with_ids_of(victim)]),
-                5..7 => self.submit("hostile host name", vec![own_batch(imitate(victim))]),
-                7..9 => self.submit("hostile recovery", vec![own_batch(recover(victim))]),
-                9 => self.submit("hostile flood of spools", flood()),
+                0..5 => self.submit("hostile IDs", vec![spoofed_batch(victim)]),
+                5..7 => self.submit("hostile hostname", vec![own_batch(imitate(victim))]),
+                7..9 => self.submit("hostile recovery", vec![own_batch(fake_recovery(victim))]),
+                9 => self.submit("hostile spool flood", flood()),
                 _ => self.report_as(victim),
             }
         }
     }
 
-    /// Sends batches to the leader, and counts the attack if the state has replied to it.
+    /// Sends batches to the leader, and counts the attack if it reached the state machine.
     fn submit(&self, attack: &'static str, messages: Vec<v1::Batch>) {
         let Some(leader) = self.lan.leader() else {
             return;
@@ -87,10 +87,10 @@ impl HostileAgent {
         });
     }
 
-    /// Sends a goodbye, or a heartbeat with the boot ID and the addresses of the victim.
+    /// Sends a goodbye, or a heartbeat with the victim's boot ID and addresses.
     fn report_as(&self, victim: &Record) {
         let change = if rand::random() {
-            AgentChange::Heartbeat(report_of(&victim.alert.hostname))
+            AgentChange::Heartbeat(heartbeat_report(&victim.alert.hostname))
         } else {
             AgentChange::Stopped
         };
@@ -99,31 +99,31 @@ impl HostileAgent {
     }
 }
 
-/// Returns a batch with the spool ID of the victim, mostly for the very next ID of its stream.
-fn with_ids_of(victim: &Record) -> v1::Batch {
-    let random = &mut rand::rng();
-    let mut stream = stream_of(victim.id);
+/// Returns a batch with the victim's spool ID, usually claiming the next ID in the victim's stream.
+fn spoofed_batch(victim: &Record) -> v1::Batch {
+    let rng = &mut rand::rng();
+    let mut stream = stream_id(victim.id);
     let mut first = victim.id.sequence.plus(1);
-    match random.random_range(0..6) {
-        0 => first = Sequence(random.random_range(1..=first.0 + 2)),
+    match rng.random_range(0..6) {
+        0 => first = Sequence(rng.random_range(1..=first.0 + 2)),
         1 => {
-            stream.generation = Generation(stream.generation.0 + random.random_range(0..30));
-            stream.lane = *Lane::ALL.choose(random).unwrap();
+            stream.generation = Generation(stream.generation.0 + rng.random_range(0..30));
+            stream.lane = *Lane::ALL.choose(rng).unwrap();
             first = Sequence::FIRST;
         }
         _ => {}
     }
 
-    // A skipped range would make the next alerts of the victim look like retransmissions.
-    let item = if random.random() {
+    // A skipped range would make the victim's next alerts look like retransmissions.
+    let item = if rng.random() {
         alert_item(&imitate(victim))
     } else {
         skipped_item(1_000, "over_quota")
     };
-    message(stream, first, vec![item])
+    batch_message(stream, first, vec![item])
 }
 
-/// Returns an alert with the host name, the rule and the time of the victim's alert.
+/// Returns an alert with the same hostname, rule and timestamp as the victim's.
 fn imitate(victim: &Record) -> Alert {
     let original = victim.alert.decode().unwrap();
     let mut alert = Alert {
@@ -134,8 +134,8 @@ fn imitate(victim: &Record) -> Alert {
     alert
 }
 
-/// Returns an alert that claims, as the cluster does about a component, that all is well again.
-fn recover(victim: &Record) -> Alert {
+/// Returns an alert that mimics the cluster's report that a component has recovered.
+fn fake_recovery(victim: &Record) -> Alert {
     let mut alert = imitate(victim);
     let state = FieldValue::Text("ok".into());
     alert.fields.push((COMPONENT_STATE_FIELD.into(), state));
@@ -143,12 +143,12 @@ fn recover(victim: &Record) -> Alert {
 }
 
 fn own_batch(alert: Alert) -> v1::Batch {
-    message(new_stream(), Sequence::FIRST, vec![alert_item(&alert)])
+    batch_message(new_stream(), Sequence::FIRST, vec![alert_item(&alert)])
 }
 
 fn flood() -> Vec<v1::Batch> {
     let batch = || {
-        message(
+        batch_message(
             new_stream(),
             Sequence::FIRST,
             vec![skipped_item(1, "corrupt")],
@@ -165,7 +165,7 @@ fn new_stream() -> StreamId {
     }
 }
 
-pub(super) fn stream_of(id: AlertId) -> StreamId {
+pub(super) fn stream_id(id: AlertId) -> StreamId {
     StreamId {
         spool: id.spool,
         generation: id.generation,
@@ -193,30 +193,30 @@ pub(super) fn is_hostile(command: &Command) -> bool {
         })
 }
 
-/// Returns what a hostile command has changed about honest agents, beyond what the passing of time
-/// changes. `owners` has their streams.
+/// Describes what a hostile command changed about honest agents, ignoring changes caused by the
+/// passage of time. `owners` maps each honest stream to its agent.
 pub(super) fn find_change(
     mut before: State,
     after: &State,
     owners: &BTreeMap<StreamId, Text>,
 ) -> Option<&'static str> {
     before.apply(Command::Tick { at: after.now() });
-    let expected = HonestPart::of(before, owners);
-    let actual = HonestPart::of(after.clone(), owners);
+    let expected = HonestState::new(before, owners);
+    let actual = HonestState::new(after.clone(), owners);
 
     if actual.producers != expected.producers {
-        Some("the sequences")
+        Some("sequence numbers")
     } else if actual.agents != expected.agents {
-        Some("the entry in the list of agents")
+        Some("agent list entry")
     } else if actual.incidents != expected.incidents {
-        Some("an incident")
+        Some("incidents")
     } else {
         None
     }
 }
 
-impl HonestPart {
-    fn of(mut state: State, owners: &BTreeMap<StreamId, Text>) -> Self {
+impl HonestState {
+    fn new(mut state: State, owners: &BTreeMap<StreamId, Text>) -> Self {
         let agents = state.agents().iter().filter(|(name, _)| ***name != *NAME);
         let agents = agents
             .map(|(name, agent)| (name.clone(), agent.clone()))
@@ -234,7 +234,7 @@ impl HonestPart {
             batches: probes.collect(),
         });
         let Reply::Admitted(producers) = state.apply(command).reply else {
-            unreachable!("an admission always has this reply");
+            unreachable!("`Admit` always returns `Admitted`");
         };
 
         Self {
@@ -245,7 +245,7 @@ impl HonestPart {
     }
 }
 
-/// Returns a batch that is far ahead of all alerts of the stream.
+/// Returns a batch whose sequence number is far beyond the end of the stream.
 fn probe(stream: StreamId, owner: &Text) -> Batch {
     let numbering = Numbering::Spool {
         node: owner.clone(),

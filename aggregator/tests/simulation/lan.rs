@@ -1,4 +1,4 @@
-//! The simulated network: it delays and loses messages, and can be partitioned.
+//! A simulated network that delays and drops messages and can be partitioned.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::Future;
@@ -20,19 +20,19 @@ use tokio_util::sync::CancellationToken;
 
 use tiercel_aggregator::ingest::AlertSubmitter;
 use tiercel_raft::testing::{Raft, RaftError, Snapshot, Vote};
-use tiercel_raft::{Cluster, Member, NodeId, TypeConfig};
+use tiercel_raft::{Cluster, Member, MemberId, TypeConfig};
 
-/// Pause before the next attempt to reach a peer that refused the connection.
-const DEAD_PEER_PAUSE: Duration = Duration::from_millis(200);
+/// The delay before retrying a peer that refused the connection.
+const DEAD_PEER_BACKOFF: Duration = Duration::from_millis(200);
 
-/// One run of a node. Messages from earlier runs are dropped.
+/// One run of a member, from startup to power loss. Messages from earlier runs are dropped.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Run {
-    pub(super) node: NodeId,
+    pub(super) member_id: MemberId,
     pub(super) number: u64,
 }
 
-/// The server at the address of a node.
+/// The server listening at a member's address.
 #[derive(Clone)]
 pub(super) struct Host {
     pub(super) run: Run,
@@ -41,103 +41,101 @@ pub(super) struct Host {
     pub(super) submitter: AlertSubmitter,
     pub(super) history: Arc<tiercel_history::History>,
     /// Held while a batch is forwarded to the leader.
-    pub(super) handing_over: Arc<tokio::sync::Mutex<()>>,
-    /// Cancelled when the node loses power.
+    pub(super) forward_lock: Arc<tokio::sync::Mutex<()>>,
+    /// Canceled when the member loses power.
     pub(super) power: CancellationToken,
 }
 
-/// The network between all nodes. Clones share it.
+/// The network that connects all members. Clones share their state.
 #[derive(Clone, Default)]
-pub(super) struct Lan(Arc<Mutex<Wires>>);
+pub(super) struct Lan(Arc<Mutex<LanState>>);
 
 #[derive(Default)]
-struct Wires {
-    hosts: BTreeMap<NodeId, Host>,
-    /// Directions in which all messages are lost.
-    cut: BTreeSet<(NodeId, NodeId)>,
-    /// Percentage of lost messages.
-    lost_percent: u32,
+struct LanState {
+    hosts: BTreeMap<MemberId, Host>,
+    /// Directed links that drop all messages.
+    cut_links: BTreeSet<(MemberId, MemberId)>,
+    loss_percent: u32,
     delay_max_ms: u64,
 }
 
-/// Error: no server listens at the address.
+/// No server is listening at the address.
 #[derive(Debug, thiserror::Error)]
 #[error("connection refused")]
-pub(super) struct Refused;
+pub(super) struct ConnectionRefused;
 
 impl Lan {
     pub(super) fn attach(&self, host: Host) {
-        self.wires().hosts.insert(host.run.node, host);
+        self.state().hosts.insert(host.run.member_id, host);
     }
 
-    pub(super) fn detach(&self, node: NodeId) -> Host {
-        self.wires().hosts.remove(&node).unwrap()
+    pub(super) fn detach(&self, member_id: MemberId) -> Host {
+        self.state().hosts.remove(&member_id).unwrap()
     }
 
-    pub(super) fn host(&self, node: NodeId) -> Option<Host> {
-        self.wires().hosts.get(&node).cloned()
+    pub(super) fn host(&self, member_id: MemberId) -> Option<Host> {
+        self.state().hosts.get(&member_id).cloned()
     }
 
-    /// Returns the nodes that have power.
+    /// Returns the members that are powered on.
     pub(super) fn hosts(&self) -> Vec<Host> {
-        self.wires().hosts.values().cloned().collect()
+        self.state().hosts.values().cloned().collect()
     }
 
-    /// Returns a node that regards itself as the leader.
+    /// Returns a member that considers itself the leader.
     pub(super) fn leader(&self) -> Option<Host> {
-        self.wires()
+        self.state()
             .hosts
             .values()
-            .find(|host| host.cluster.leads().is_ok())
+            .find(|host| host.cluster.ensure_leader().is_ok())
             .cloned()
     }
 
-    /// Cuts exactly these directions, and restores all others.
-    pub(super) fn cut(&self, ways: impl IntoIterator<Item = (NodeId, NodeId)>) {
-        self.wires().cut = ways.into_iter().collect();
+    /// Cuts the given directed links and restores all others.
+    pub(super) fn set_cut_links(&self, links: impl IntoIterator<Item = (MemberId, MemberId)>) {
+        self.state().cut_links = links.into_iter().collect();
     }
 
-    /// Sets the percentage of lost messages and the longest delay of the others.
-    pub(super) fn set_quality(&self, lost_percent: u32, delay_max_ms: u64) {
-        let mut wires = self.wires();
-        (wires.lost_percent, wires.delay_max_ms) = (lost_percent, delay_max_ms);
+    /// Sets the message loss rate and the maximum latency.
+    pub(super) fn set_quality(&self, loss_percent: u32, delay_max_ms: u64) {
+        let mut state = self.state();
+        (state.loss_percent, state.delay_max_ms) = (loss_percent, delay_max_ms);
     }
 
-    fn wires(&self) -> MutexGuard<'_, Wires> {
+    fn state(&self) -> MutexGuard<'_, LanState> {
         self.0.lock().unwrap()
     }
 
-    /// Delays a message; returns whether it arrives.
-    async fn transmit(&self, from: Run, to: NodeId) -> bool {
+    /// Delays a message and returns whether it arrives.
+    async fn transmit(&self, from: Run, to: MemberId) -> bool {
         let delay = {
-            let wires = self.wires();
-            let random = &mut rand::rng();
-            let is_current = wires
+            let state = self.state();
+            let rng = &mut rand::rng();
+            let is_current = state
                 .hosts
-                .get(&from.node)
+                .get(&from.member_id)
                 .is_none_or(|host| host.run == from);
             if !is_current
-                || wires.cut.contains(&(from.node, to))
-                || random.random_range(0..100) < wires.lost_percent
+                || state.cut_links.contains(&(from.member_id, to))
+                || rng.random_range(0..100) < state.loss_percent
             {
                 return false;
             }
-            Duration::from_micros(random.random_range(200..=1_000 * wires.delay_max_ms.max(2)))
+            Duration::from_micros(rng.random_range(200..=1_000 * state.delay_max_ms.max(2)))
         };
         tokio::time::sleep(delay).await;
         true
     }
 
-    /// Runs a request on another node. The request keeps running after its caller has timed out, so
-    /// requests can overtake each other. If a message is lost, the response never arrives. `from`
-    /// is the calling node in its current run, that is, since its last start. `Refused` means that
-    /// the node `to` is off.
-    pub(super) async fn ask<T, F>(
+    /// Runs a request on another member. The request keeps running after its caller times out, so
+    /// requests can be reordered. Never completes if a message is lost, and fails if `to` is
+    /// powered off.
+    pub(super) async fn request<T, F>(
         &self,
         from: Run,
-        to: NodeId,
+        to: MemberId,
         work: impl FnOnce(Host) -> F + Send + 'static,
-    ) -> Result<T, Refused>
+    ) -> Result<T, ConnectionRefused>
     where
         F: Future<Output = T> + Send,
         T: Send + 'static,
@@ -145,48 +143,48 @@ impl Lan {
         let lan = self.clone();
 
         // The task returns `None` if the request or the response is lost.
-        let journey = tokio::spawn(async move {
-            // `transmit` waits for the delay of the network, and returns whether the message
-            // arrives.
+        let round_trip = tokio::spawn(async move {
             if !lan.transmit(from, to).await {
                 return None;
             }
             let Some(host) = lan.host(to) else {
-                return Some(Err(Refused));
+                return Some(Err(ConnectionRefused));
             };
             let run = host.run;
-            let answer = work(host).await;
-            lan.transmit(run, from.node).await.then_some(Ok(answer))
+            let response = work(host).await;
+            lan.transmit(run, from.member_id)
+                .await
+                .then_some(Ok(response))
         });
-        match journey.await.unwrap() {
-            Some(answer) => answer,
+        match round_trip.await.unwrap() {
+            Some(response) => response,
             None => std::future::pending().await,
         }
     }
 }
 
-/// The network access of one node, for openraft.
+/// One member's network interface for openraft.
 #[derive(Clone)]
-pub(super) struct Wire {
+pub(super) struct NetworkFactory {
     pub(super) lan: Lan,
     pub(super) from: Run,
 }
 
 /// The connection to one peer.
 pub(super) struct Connection {
-    wire: Wire,
-    to: NodeId,
+    network: NetworkFactory,
+    to: MemberId,
     member: Member,
 }
 
-type RpcError = RPCError<NodeId, Member, RaftError>;
+type RpcError = RPCError<MemberId, Member, RaftError>;
 
-impl RaftNetworkFactory<TypeConfig> for Wire {
+impl RaftNetworkFactory<TypeConfig> for NetworkFactory {
     type Network = Connection;
 
-    async fn new_client(&mut self, to: NodeId, member: &Member) -> Connection {
+    async fn new_client(&mut self, to: MemberId, member: &Member) -> Connection {
         Connection {
-            wire: self.clone(),
+            network: self.clone(),
             to,
             member: member.clone(),
         }
@@ -204,15 +202,15 @@ impl Connection {
         F: Future<Output = Result<T, RaftError>> + Send,
         T: Send + 'static,
     {
-        let Wire { lan, from } = &self.wire;
-        match tokio::time::timeout(option.hard_ttl(), lan.ask(*from, self.to, work)).await {
-            Ok(Ok(answer)) => answer.map_err(|error| {
+        let NetworkFactory { lan, from } = &self.network;
+        match tokio::time::timeout(option.hard_ttl(), lan.request(*from, self.to, work)).await {
+            Ok(Ok(response)) => response.map_err(|error| {
                 RemoteError::new_with_node(self.to, self.member.clone(), error).into()
             }),
             Ok(Err(refused)) => Err(Unreachable::new(&refused).into()),
             Err(_) => Err(Timeout {
                 action,
-                id: from.node,
+                id: from.member_id,
                 target: self.to,
                 timeout: option.hard_ttl(),
             }
@@ -226,7 +224,7 @@ impl RaftNetwork<TypeConfig> for Connection {
         &mut self,
         request: AppendEntriesRequest<TypeConfig>,
         option: RPCOption,
-    ) -> Result<AppendEntriesResponse<NodeId>, RpcError> {
+    ) -> Result<AppendEntriesResponse<MemberId>, RpcError> {
         self.call(RPCTypes::AppendEntries, option, |host| async move {
             host.raft.append_entries(request).await
         })
@@ -235,23 +233,23 @@ impl RaftNetwork<TypeConfig> for Connection {
 
     async fn vote(
         &mut self,
-        request: VoteRequest<NodeId>,
+        request: VoteRequest<MemberId>,
         option: RPCOption,
-    ) -> Result<VoteResponse<NodeId>, RpcError> {
+    ) -> Result<VoteResponse<MemberId>, RpcError> {
         self.call(RPCTypes::Vote, option, |host| async move {
             host.raft.vote(request).await
         })
         .await
     }
 
-    /// Sends a snapshot to the other node in one simulated message, and installs it there.
+    /// Sends a snapshot to the peer in one simulated message and installs it there.
     async fn full_snapshot(
         &mut self,
         vote: Vote,
         snapshot: Snapshot,
         cancel: impl Future<Output = ReplicationClosed> + OptionalSend + 'static,
         option: RPCOption,
-    ) -> Result<SnapshotResponse<NodeId>, StreamingError<TypeConfig, Fatal<NodeId>>> {
+    ) -> Result<SnapshotResponse<MemberId>, StreamingError<TypeConfig, Fatal<MemberId>>> {
         let Snapshot {
             meta,
             snapshot: file,
@@ -270,17 +268,17 @@ impl RaftNetwork<TypeConfig> for Connection {
                 .install_full_snapshot(vote, Snapshot { meta, snapshot })
                 .await
         };
-        let Wire { lan, from } = &self.wire;
-        let answer = tokio::time::timeout(option.hard_ttl(), lan.ask(*from, self.to, receive));
-        let answer = tokio::select! {
+        let NetworkFactory { lan, from } = &self.network;
+        let response =
+            tokio::time::timeout(option.hard_ttl(), lan.request(*from, self.to, receive));
+        let response = tokio::select! {
             closed = cancel => return Err(closed.into()),
-            answer = answer => answer,
+            response = response => response,
         };
 
-        // From the outside in, the results are those of the timeout, the connection and the other
-        // node.
-        match answer {
-            Ok(Ok(answer)) => answer.map_err(|error| {
+        // From the outside in, the results come from the timeout, the connection and the peer.
+        match response {
+            Ok(Ok(response)) => response.map_err(|error| {
                 RemoteError::new_with_node(self.to, self.member.clone(), error).into()
             }),
             Ok(Err(refused)) => Err(StreamingError::Unreachable(Unreachable::new(&refused))),
@@ -289,6 +287,6 @@ impl RaftNetwork<TypeConfig> for Connection {
     }
 
     fn backoff(&self) -> Backoff {
-        Backoff::new(std::iter::repeat(DEAD_PEER_PAUSE))
+        Backoff::new(std::iter::repeat(DEAD_PEER_BACKOFF))
     }
 }

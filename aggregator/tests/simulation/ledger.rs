@@ -1,5 +1,5 @@
-//! Compares the alerts that honest agents have produced with those that the cluster has stored. An
-//! alert is identified by its time, because a reverted machine can repeat its ID.
+//! Compares the alerts that honest agents produced with the alerts that the cluster stored. Alerts
+//! are identified by timestamp, because a reverted machine can reuse IDs.
 
 use std::collections::BTreeMap;
 
@@ -7,17 +7,17 @@ use tiercel_alert::Timestamp;
 
 #[derive(Default)]
 pub(super) struct Ledger {
-    /// The alerts by their times in nanoseconds.
-    alerts: BTreeMap<u64, Entry>,
+    /// Keyed by timestamp in nanoseconds.
+    alerts: BTreeMap<u64, TrackedAlert>,
 }
 
 #[derive(Default)]
-struct Entry {
-    /// How often the alert may be stored again under a new ID. The number grows each time that a
-    /// snapshot with memory brings the alert back as unacked, and each time that a history with a
-    /// gap cannot confirm that the cluster has the alert.
-    copies: usize,
-    /// Whether a revert has removed the alert from its spool before it had an ack.
+struct TrackedAlert {
+    /// How many times the alert may be stored again under a new ID. Incremented when a memory
+    /// snapshot restores the alert as unacked, or when a history gap prevents confirming that the
+    /// cluster has it.
+    duplicates_max: usize,
+    /// Whether a revert removed the alert from its spool before it was acked.
     is_destroyed: bool,
 }
 
@@ -28,42 +28,43 @@ impl Ledger {
     }
 
     pub(super) fn produce(&mut self, time: Timestamp) {
-        self.alerts.insert(time.0, Entry::default());
+        self.alerts.insert(time.0, TrackedAlert::default());
     }
 
-    /// Records that these unacked alerts may be stored once more.
-    pub(super) fn copy(&mut self, times: impl Iterator<Item = Timestamp>) {
-        times.for_each(|time| self.entry(time).copies += 1);
+    /// Allows each of these unacked alerts to be stored one more time.
+    pub(super) fn allow_duplicates(&mut self, times: impl Iterator<Item = Timestamp>) {
+        times.for_each(|time| self.entry(time).duplicates_max += 1);
     }
 
-    /// Records that a revert has removed these unacked alerts from a spool.
+    /// Records that a revert removed these unacked alerts from a spool.
     pub(super) fn destroy(&mut self, times: impl Iterator<Item = Timestamp>) {
         times.for_each(|time| self.entry(time).is_destroyed = true);
     }
 
-    /// Describes each alert that is lost or stored too often. `stored` says for each time how many
-    /// alerts the cluster has with it.
+    /// Describes each alert that was lost or stored too many times. `stored` is the cluster's alert
+    /// count per timestamp.
     pub(super) fn find_violations(&self, stored: &BTreeMap<u64, usize>) -> Vec<String> {
         let mut violations = Vec::new();
         for (time, entry) in &self.alerts {
             let count = stored.get(time).copied().unwrap_or(0);
             if count == 0 && !entry.is_destroyed {
-                violations.push(format!("the alert with the time {time} is lost"));
+                violations.push(format!("alert with timestamp {time} was lost"));
             }
-            if count > 1 + entry.copies {
+            if count > 1 + entry.duplicates_max {
                 violations.push(format!(
-                    "the alert with the time {time} is stored {count} times"
+                    "alert with timestamp {time} was stored {count} times"
                 ));
             }
         }
 
         let unknown = stored.keys().filter(|time| !self.alerts.contains_key(time));
-        violations
-            .extend(unknown.map(|time| format!("no agent has an alert with the time {time}")));
+        violations.extend(
+            unknown.map(|time| format!("no agent produced an alert with timestamp {time}")),
+        );
         violations
     }
 
-    fn entry(&mut self, time: Timestamp) -> &mut Entry {
+    fn entry(&mut self, time: Timestamp) -> &mut TrackedAlert {
         self.alerts.get_mut(&time.0).unwrap()
     }
 }

@@ -1,16 +1,12 @@
-//! Simulation of a whole cluster with its agents and receivers in one thread, with power cuts,
-//! network faults, wrong clocks, reverted machines and a hostile agent.
+//! A single-threaded simulation of a cluster, its agents and its receivers. It injects power
+//! failures, network faults, clock skew, VM reverts and a hostile agent.
 //!
-//! The log store, the state machine, openraft, alert submission, dispatch and the decisions of the
-//! agents are production code. Disks, network, spools and receivers are simulated.
-//! `tiercel_interpose` controls time and random numbers, so the same seed gives the same run, down
-//! to the microsecond.
+//! The log store, state machine, openraft, alert submission, dispatch and agent logic are
+//! production code. Disks, the network, spools and receivers are simulated. `tiercel_interpose`
+//! controls time and randomness, so a seed always produces the same run, down to the microsecond.
 
-#![expect(clippy::unwrap_used, reason = "a test ends where it fails")]
-#![expect(
-    clippy::print_stdout,
-    reason = "the steps of a failed seed are printed on request"
-)]
+#![expect(clippy::unwrap_used, reason = "tests panic on failure")]
+#![expect(clippy::print_stdout, reason = "verbose mode prints a seed's trace")]
 
 mod agent;
 mod clocks;
@@ -24,12 +20,12 @@ mod lan;
 mod ledger;
 mod node;
 mod notification_checker;
-mod people;
 mod receiver;
 mod snapshots;
 mod spool;
 mod stores;
 mod triage_only;
+mod users;
 
 use std::collections::BTreeMap;
 use std::env;
@@ -43,7 +39,7 @@ use tiercel_aggregator::ingest::Parser;
 use tiercel_certs::{Ca, Request, Validity};
 use tiercel_detection::search::matcher::Matcher;
 use tiercel_notify::DeliveryGuarantee;
-use tiercel_raft::{Member, NodeId};
+use tiercel_raft::{Member, MemberId};
 use tiercel_state::{FailureReason, GroupBy, Route};
 use tiercel_tls::{Credentials, Role, TlsFiles};
 
@@ -52,7 +48,7 @@ use self::clocks::Clocks;
 use self::hostile::HostileAgent;
 use self::invariant_checker::{InvariantChecker, Summary};
 use self::lan::Lan;
-use self::node::{Node, SharedSetup};
+use self::node::{SharedSetup, SimulatedMember};
 use self::receiver::ResponseMode;
 use self::snapshots::{Machine, SnapshotKind, Snapshots};
 
@@ -61,90 +57,89 @@ use self::snapshots::{Machine, SnapshotKind, Snapshots};
 const SEED: &str = "TIERCEL_SIMULATION_SEED";
 /// The environment variable that makes a simulation print all events.
 const VERBOSE: &str = "TIERCEL_SIMULATION_VERBOSE";
-/// The environment variables with the number of seeds and the first seed, for `make sim`.
+/// The environment variables that set the seed count and the first seed for `make sim`.
 const SEEDS: &str = "TIERCEL_SIMULATION_SEEDS";
-const FIRST: &str = "TIERCEL_SIMULATION_FIRST_SEED";
+const FIRST_SEED: &str = "TIERCEL_SIMULATION_FIRST_SEED";
 
-/// The number of seeds in `make test`. `make test-all` and `make sim` ask for more.
+/// The seed count for `make test`. `make test-all` and `make sim` run more.
 const SEEDS_DEFAULT: u64 = 2;
 
-/// Limit for the real time of a seed in seconds, because simulated time does not advance in an
-/// endless loop.
-const SECONDS_MAX: &str = "300";
+/// The real-time timeout per seed. Simulated time doesn't advance in an infinite loop.
+const SEED_TIMEOUT_SECONDS: &str = "300";
 
-/// After this number of failed seeds, no further ones are started.
+/// No new seeds are started after this many have failed.
 const FAILURES_MAX: usize = 3;
 
-/// Duration of the faults.
+/// How long faults are injected.
 const FAULTS_DURATION: Duration = Duration::from_secs(20);
 
-/// Time limit for all remaining work after the faults: the pause for a failed receiver is up to a
+/// The timeout for finishing all remaining work after the faults stop. Receiver backoff is up to a
 /// minute, and some notifications need several attempts.
-const TIMEOUT_MAX: Duration = Duration::from_secs(400);
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(400);
 
-/// Time until groups repeat a finding.
+/// How long a group waits before repeating a finding.
 const REPEAT_INTERVAL_MS: u64 = 6_000;
 
-/// How far the time is advanced at the end, so that all waiting groups are sent. It exceeds the
-/// longest group wait, and is too short to count as a jump.
-const LAST_GROUPS: Duration = Duration::from_mins(20);
+/// How far time advances at the end to flush all waiting groups. This exceeds the longest group
+/// wait but is too short to count as a clock jump.
+const GROUP_FLUSH_DELAY: Duration = Duration::from_mins(20);
 
-/// What the snapshots of each honest agent contain. The first agent has none.
+/// The kind of VM snapshot for each honest agent. The first agent is never snapshotted.
 const SNAPSHOT_KINDS: [Option<SnapshotKind>; 3] =
     [None, Some(SnapshotKind::Disk), Some(SnapshotKind::Memory)];
 
-/// The faults and reactions that must each occur at least once in any `COVERING_SEEDS` consecutive
+/// The faults and reactions that must occur at least once in any `COVERAGE_SEEDS` consecutive
 /// seeds. If one is missing, the simulation no longer tests that case.
-const COVERED: [&str; 18] = [
-    "wrong clock",
-    "wrong clock of the leader",
-    "wrong clock probed by a single member",
+const COVERAGE_POINTS: [&str; 18] = [
+    "clock skew",
+    "leader clock skew",
+    "skewed clock probed by a single member",
     "reverted disk",
     "reverted memory",
     "cloned disk",
     "cloned memory",
     "unverified ack",
     "renamed stream",
-    "batch of an earlier run found in the history",
-    "batch of a clone not found in the history",
+    "earlier run's batch found in history",
+    "clone's batch not found in history",
     "hostile IDs",
-    "hostile host name",
+    "hostile hostname",
     "hostile recovery",
-    "hostile flood of spools",
+    "hostile spool flood",
     "hostile heartbeat or goodbye",
     "hostile entry checked",
     "power cut",
 ];
-const COVERING_SEEDS: u64 = 100;
+const COVERAGE_SEEDS: u64 = 100;
 
-/// Begins a line in which a child process says how often something has happened.
-const HAPPENED: &str = "happened ";
+/// The prefix of the lines in which a child process reports its coverage counts.
+const COVERAGE_PREFIX: &str = "happened ";
 
 /// Start time of every simulation: 2026-11-23.
-const BEGINNING: Duration = Duration::from_secs(1_795_430_000);
+const START_TIME: Duration = Duration::from_secs(1_795_430_000);
 
-/// Returns a random duration of at most this many milliseconds.
+/// Returns a random duration of at most `ms_max` milliseconds.
 fn up_to(ms_max: u64) -> Duration {
     Duration::from_millis(rand::rng().random_range(1..=ms_max))
 }
 
-/// The receiver that gets one thread for an incident.
+/// The receiver that gets one thread per incident.
 const RECEIVER_WITH_THREADS: &str = "phone";
 
 /// One cluster with its agents and receivers.
 struct Simulation {
     setup: SharedSetup,
-    nodes: Vec<Node>,
-    /// The controls of the machines of all honest agents.
+    members: Vec<SimulatedMember>,
+    /// The controls for each honest agent's machine.
     machines: Arc<Mutex<Vec<Arc<Controls>>>>,
 }
 
-/// Creates a CA, and the credentials of an aggregator that all simulated nodes share.
+/// Creates a CA and the aggregator credentials that all simulated members share.
 fn credentials() -> Credentials {
-    let folder = tempfile::tempdir().unwrap();
+    let dir = tempfile::tempdir().unwrap();
     let validity = Validity::days(SystemTime::now(), 30);
     let authority = Ca::create("tiercel", validity).unwrap();
-    authority.save(folder.path()).unwrap();
+    authority.save(dir.path()).unwrap();
     let request = Request {
         role: Role::Aggregator,
         name: "node".to_owned(),
@@ -155,9 +150,9 @@ fn credentials() -> Credentials {
     let pair = authority
         .issue(&request)
         .unwrap()
-        .save(folder.path(), Role::Aggregator, "node")
+        .save(dir.path(), Role::Aggregator, "node")
         .unwrap();
-    let ca = folder.path().join("ca.pem");
+    let ca = dir.path().join("ca.pem");
     Credentials::load(
         TlsFiles {
             ca,
@@ -169,8 +164,8 @@ fn credentials() -> Credentials {
     .unwrap()
 }
 
-/// Returns the route tree. `pager` and `siren` get one notification for each finding, `chat` gets
-/// severe alerts in groups, and `RECEIVER_WITH_THREADS` gets one thread for each incident.
+/// Returns the route tree. `pager` and `siren` get one notification per finding, `chat` gets severe
+/// alerts in groups, and `RECEIVER_WITH_THREADS` gets one thread per incident.
 fn route() -> Route {
     let child = |name: &str| Route {
         continue_matching: true,
@@ -200,8 +195,7 @@ fn route() -> Route {
 }
 
 impl Simulation {
-    /// Starts and bootstraps a cluster: of one node for every fifth seed, and otherwise of three
-    /// nodes for an even seed and of five for an odd one.
+    /// Starts and bootstraps a cluster of one, three or five members, depending on the seed.
     async fn new(seed: u64) -> Self {
         let size = match seed % 10 {
             0 | 5 => 1,
@@ -209,15 +203,14 @@ impl Simulation {
             _ => 5,
         };
         let ids = 1..=size;
-        let member = |id: NodeId| {
+        let member = |id: MemberId| {
             (
                 id,
                 Member::at(format!("node-{id}:5051"), format!("node-{id}:5050")),
             )
         };
 
-        // Each receiver has a switch for its behaviour, which faults change, and a delivery
-        // guarantee.
+        // Faults change each receiver's response mode during the run.
         let receivers = [
             (
                 "pager",
@@ -249,7 +242,7 @@ impl Simulation {
         };
         let mut simulation = Self {
             setup,
-            nodes: ids.map(Node::new).collect(),
+            members: ids.map(SimulatedMember::new).collect(),
             machines: Arc::default(),
         };
         simulation.power_on().await;
@@ -265,12 +258,12 @@ impl Simulation {
     /// Starts the honest agents and the hostile one.
     fn start_agents(&self, busy_until: Instant) {
         for (number, snapshot_kind) in (1..).zip(SNAPSHOT_KINDS) {
-            // Each agent starts with another node.
-            let mut nodes: Vec<_> = self.nodes.iter().map(|node| node.id).collect();
-            nodes.rotate_left(number % self.nodes.len());
+            // Each agent initially connects to a different member.
+            let mut member_ids: Vec<_> = self.members.iter().map(|member| member.id).collect();
+            member_ids.rotate_left(number % self.members.len());
             let agent = Agent {
                 name: format!("web-{number}").into(),
-                nodes,
+                member_ids,
                 lan: self.setup.lan.clone(),
                 checker: self.setup.checker.clone(),
                 parser: self.setup.parser.clone(),
@@ -286,24 +279,24 @@ impl Simulation {
             checker: self.setup.checker.clone(),
             parser: self.setup.parser.clone(),
         };
-        actix::spawn(hostile.live(busy_until));
+        actix::spawn(hostile.run(busy_until));
     }
 
-    /// Returns the number of unacked alerts of all honest agents.
-    fn waiting(&self) -> u64 {
+    /// Returns the total number of unacked alerts across all honest agents.
+    fn unacked_alerts(&self) -> u64 {
         let machines = self.machines.lock().unwrap();
-        let waiting = |controls: &Arc<Controls>| controls.waiting.load(Ordering::Relaxed);
-        machines.iter().map(waiting).sum()
+        let unacked = |controls: &Arc<Controls>| controls.unacked.load(Ordering::Relaxed);
+        machines.iter().map(unacked).sum()
     }
 
-    /// Advances all clocks, so that waiting findings are sent. The members would follow that jump
-    /// only after minutes, so a `Tick` command advances the time of the replicated state at once.
-    async fn skip_to_last_groups(&self) {
-        self.setup.clocks.advance_all(LAST_GROUPS);
+    /// Advances all clocks so that waiting findings are sent. Members would take minutes to accept
+    /// the jump, so a `Tick` command advances the replicated time immediately.
+    async fn flush_groups(&self) {
+        self.setup.clocks.advance_all(GROUP_FLUSH_DELAY);
 
         while self.setup.checker.is_satisfied() {
             if let Some(leader) = self.setup.lan.leader() {
-                let at = leader.cluster.now().plus(LAST_GROUPS);
+                let at = leader.cluster.now().plus(GROUP_FLUSH_DELAY);
                 let tick = tiercel_state::Command::Tick { at };
                 if leader.cluster.propose(tick).await.is_ok() {
                     return;
@@ -315,37 +308,42 @@ impl Simulation {
 
     /// Describes the remaining work: alerts in spools, entries to apply, alerts to copy or archive,
     /// or pending notifications. Returns `None` if nothing remains.
-    fn unfinished(&self) -> Option<String> {
-        let waiting = self.waiting();
-        if waiting > 0 {
-            return Some(format!("{waiting} alerts wait in spools"));
+    fn remaining_work(&self) -> Option<String> {
+        let unacked = self.unacked_alerts();
+        if unacked > 0 {
+            return Some(format!("{unacked} alerts are still spooled"));
         }
-        let applied = |node: &Node| node.cluster().map(|cluster| cluster.status().applied_index);
+        let applied = |member: &SimulatedMember| {
+            member
+                .cluster()
+                .map(|cluster| cluster.status().applied_index)
+        };
         if self
-            .nodes
+            .members
             .iter()
-            .any(|node| applied(node) != applied(&self.nodes[0]))
+            .any(|member| applied(member) != applied(&self.members[0]))
         {
             return Some(format!(
                 "applied indexes differ: {:?}",
-                self.nodes.iter().map(applied).collect::<Vec<_>>()
+                self.members.iter().map(applied).collect::<Vec<_>>()
             ));
         }
-        let accepted = self.nodes[0].cluster().unwrap().counters().accepted;
-        let stored = |node: &Node| {
-            node.history
+        let accepted = self.members[0].cluster().unwrap().counters().accepted;
+        let stored = |member: &SimulatedMember| {
+            member
+                .history
                 .as_ref()
-                .map(|it| it.history.stats().totals.records)
+                .map(|simulated| simulated.history.stats().totals.records)
         };
-        if let Some(node) = self
-            .nodes
+        if let Some(member) = self
+            .members
             .iter()
-            .find(|node| stored(node) != Some(accepted))
+            .find(|member| stored(member) != Some(accepted))
         {
             return Some(format!(
-                "the history of node {} has {:?} of {accepted} alerts",
-                node.id,
-                stored(node)
+                "member {}'s history has {:?} of {accepted} alerts",
+                member.id,
+                stored(member)
             ));
         }
         let archived = self.setup.archive.stored.lock().unwrap().len() as u64;
@@ -353,35 +351,34 @@ impl Simulation {
             return Some(format!("the archive has {archived} of {accepted} alerts"));
         }
 
-        // `notifications` lists the pending ones and then the dead letters. Its first item is
-        // remaining work only if the outbox, which has the pending ones, is not empty.
-        self.nodes[0].cluster().unwrap().read(|state| {
+        // `notifications` lists pending notifications before dead letters, so the first item is
+        // remaining work only if the outbox isn't empty.
+        self.members[0].cluster().unwrap().read(|state| {
             let first = state
                 .notifications()
                 .next()
                 .filter(|_| state.outbox_len() > 0)?;
             Some(format!(
-                "{} messages are pending at {}, such as {first:?}",
+                "{} notifications are pending at {}, including {first:?}",
                 state.outbox_len(),
                 state.now()
             ))
         })
     }
 
-    /// Waits until the cluster has been idle for longer than the interval of rate-limit summaries.
+    /// Waits until the cluster has been idle for longer than the rate-limit summary interval.
     async fn wait_until_idle(&mut self) {
-        let times_out_at = Instant::now() + TIMEOUT_MAX;
-        let mut calm_since = Instant::now();
-        while calm_since.elapsed() < Duration::from_secs(12) && self.setup.checker.is_satisfied() {
+        let deadline = Instant::now() + DRAIN_TIMEOUT;
+        let mut idle_since = Instant::now();
+        while idle_since.elapsed() < Duration::from_secs(12) && self.setup.checker.is_satisfied() {
             tokio::time::sleep(Duration::from_millis(250)).await;
             self.power_on().await;
-            if let Some(unfinished) = self.unfinished() {
-                calm_since = Instant::now();
-                if Instant::now() > times_out_at {
-                    return self
-                        .setup
-                        .checker
-                        .report_violation(format!("not calm after {TIMEOUT_MAX:?}: {unfinished}"));
+            if let Some(unfinished) = self.remaining_work() {
+                idle_since = Instant::now();
+                if Instant::now() > deadline {
+                    return self.setup.checker.report_violation(format!(
+                        "not idle after {DRAIN_TIMEOUT:?}: {unfinished}"
+                    ));
                 }
             }
         }
@@ -391,37 +388,38 @@ impl Simulation {
     fn check(&self) -> Summary {
         let checker = &self.setup.checker;
 
-        // After a violation the run was cut short, so the checks of the final state would mislead.
+        // A violation cuts the run short, so checking the final state would be misleading.
         if !checker.is_satisfied() {
             return checker.summary();
         }
         checker.compare_alerts();
 
-        // The history of every node must have the same alerts as the archive, and no node may have
-        // reported that its alerts differ from those of another.
+        // Every member's history must match the archive, and no member may have reported a
+        // divergence from its peers.
         let archived = Vec::from_iter(self.setup.archive.stored.lock().unwrap().clone());
-        for node in &self.nodes {
-            let mut alerts = node
+        for member in &self.members {
+            let mut alerts = member
                 .history
                 .as_ref()
                 .and_then(|history| history.alerts())
                 .unwrap_or_default();
             alerts.sort();
-            let health = node.cluster().unwrap().components().all();
+            let health = member.cluster().unwrap().components().all();
 
-            // This component reports a difference as "it has ..., but node N has M other ones".
-            let divergence = health
-                .iter()
-                .find(|it| it.name == "history_replica" && it.reason.contains("other ones"));
+            // The component reports a divergence only in its reason text.
+            let divergence = health.iter().find(|component| {
+                component.name == "history_replica"
+                    && component.reason.contains("a different set of")
+            });
             if alerts != archived || divergence.is_some() {
                 checker.report_violation(format!(
-                    "the history of node {} differs from the archive: {divergence:?}",
-                    node.id
+                    "member {}'s history differs from the archive: {divergence:?}",
+                    member.id
                 ));
             }
         }
 
-        // Receivers with at-least-once delivery must know about every alert.
+        // At-least-once receivers must have been notified about every alert.
         let receivers = self
             .setup
             .receivers
@@ -429,30 +427,29 @@ impl Simulation {
             .filter(|(_, (_, delivery))| *delivery == DeliveryGuarantee::AtLeastOnce);
         checker.compare_notifications(&receivers.map(|(name, _)| *name).collect::<Vec<_>>());
 
-        // The counters of the state must agree with what the checker has seen.
-        let counters = self.nodes[0].cluster().unwrap().counters();
-        let seen = checker.summary();
-        if counters.accepted != seen.alerts {
+        // The state's counters must match what the checker observed.
+        let counters = self.members[0].cluster().unwrap().counters();
+        let observed = checker.summary();
+        if counters.accepted != observed.alerts {
             let violation = format!(
-                "{} alerts are counted, {} were seen",
-                counters.accepted, seen.alerts
+                "{} alerts were counted, but {} were observed",
+                counters.accepted, observed.alerts
             );
             checker.report_violation(violation);
         }
         if counters.incidents == 0 {
             checker.report_violation(
-                "there was no incident, so nothing was shown about them".to_owned(),
+                "no incidents were created, so incident handling was not tested".to_owned(),
             );
         }
-        if seen.messages < counters.delivered {
+        if observed.notifications < counters.delivered {
             checker.report_violation(format!(
-                "{} messages count as delivered, {} arrived",
-                counters.delivered, seen.messages
+                "{} notifications were counted as delivered, but {} arrived",
+                counters.delivered, observed.notifications
             ));
         }
 
-        // The only permitted failure is an unknown result, for a receiver with at-most-once
-        // delivery.
+        // The only acceptable failure is an unknown result from an at-most-once receiver.
         if counters
             .failed
             .keys()
@@ -464,20 +461,20 @@ impl Simulation {
     }
 }
 
-/// Runs one simulation: causes faults for a while, repairs everything, waits until all work is
-/// done, and checks the result.
+/// Runs one simulation: injects faults for a while, repairs everything, waits for all work to
+/// finish, and checks the result.
 async fn run_simulation(seed: u64) -> Summary {
     let mut simulation = Simulation::new(seed).await;
     let ends_at = Instant::now() + FAULTS_DURATION;
     simulation.start_agents(ends_at);
-    actix::spawn(simulation.setup.clocks.clone().disturb(
+    actix::spawn(simulation.setup.clocks.clone().inject_skew(
         simulation.setup.lan.clone(),
         simulation.setup.checker.clone(),
         ends_at,
     ));
 
     // Simulated users silence, acknowledge and resolve findings for as long as the faults last.
-    actix::spawn(people::live(
+    actix::spawn(users::run(
         simulation.setup.lan.clone(),
         simulation.setup.checker.clone(),
         ends_at,
@@ -486,30 +483,34 @@ async fn run_simulation(seed: u64) -> Summary {
         simulation.inject_fault().await;
     }
 
-    // Repair the network, the receivers, the archive and the nodes. A clock may stay wrong.
-    simulation.setup.checker.log("the trouble is over");
-    let cut_connections = [];
-    let lost_percent = 0;
+    // Repair the network, receivers, archive and members. One clock may remain skewed.
+    simulation.setup.checker.log("fault injection finished");
+    let cut_links = [];
+    let loss_percent = 0;
     let delay_max_ms = 2;
-    simulation.setup.lan.cut(cut_connections);
-    simulation.setup.lan.set_quality(lost_percent, delay_max_ms);
+    simulation.setup.lan.set_cut_links(cut_links);
+    simulation.setup.lan.set_quality(loss_percent, delay_max_ms);
     simulation
         .setup
         .receivers
         .values()
-        .for_each(|(mode, _)| mode.set(receiver::Behaviour::Well));
-    simulation.setup.archive.mode.set(receiver::Behaviour::Well);
+        .for_each(|(mode, _)| mode.set(receiver::Behavior::Healthy));
+    simulation
+        .setup
+        .archive
+        .mode
+        .set(receiver::Behavior::Healthy);
     simulation.power_on().await;
     simulation.wait_until_idle().await;
 
-    simulation.skip_to_last_groups().await;
+    simulation.flush_groups().await;
     simulation.wait_until_idle().await;
     simulation.check()
 }
 
-/// Simulates one seed. It needs a fresh process and a fresh thread, so that every run starts in the
-/// same state. The test `cluster_keeps_its_promises_whatever_the_seed` runs it in a child process,
-/// with the seed in an environment variable. Without that variable it does nothing.
+/// Simulates one seed. `invariants_hold_for_all_seeds` runs this in a child process, because every
+/// run needs a fresh process and thread to start from the same state. This is a no-op unless
+/// `TIERCEL_SIMULATION_SEED` is set.
 #[test]
 fn one_seed() {
     let Ok(seed) = env::var(SEED) else { return };
@@ -518,7 +519,7 @@ fn one_seed() {
         tracing_subscriber::fmt().with_ansi(false).init();
     }
     let thread = std::thread::spawn(move || {
-        // From here on, this thread has simulated time, and randomness that follows from the seed.
+        // From here on, this thread uses simulated time and seeded randomness.
         clocks::simulate(seed);
         let runtime = || {
             tokio::runtime::Builder::new_current_thread()
@@ -533,21 +534,20 @@ fn one_seed() {
         alerts,
         entries,
         terms,
-        messages,
+        notifications,
         duplicates,
-        story,
+        trace_checksum,
         faults,
         violations,
     } = summary;
 
-    // `story` is a checksum of all events and their times, so equal runs have the same one.
-    // The test runner has already written the beginning of the current line.
+    // The leading newline ends the partial line that the test runner has printed.
     println!(
-        "\nseed {seed}: {alerts} alerts, {entries} entries, {terms} terms, {messages} messages, {duplicates} repeats, story \
-         {story:08x}"
+        "\nseed {seed}: {alerts} alerts, {entries} entries, {terms} terms, {notifications} \
+         notifications, {duplicates} duplicates, trace {trace_checksum:08x}"
     );
     for (name, count) in &faults {
-        println!("{HAPPENED}{count} {name}");
+        println!("{COVERAGE_PREFIX}{count} {name}");
     }
 
     // Repairs are counted among the faults, but a run with only repairs has tested nothing.
@@ -561,27 +561,23 @@ fn one_seed() {
         "seed {seed}:\n{}",
         violations.join("\n")
     );
-    assert!(
-        injected_faults > 0,
-        "seed {seed}: nothing went wrong, so nothing was shown"
-    );
+    assert!(injected_faults > 0, "seed {seed}: no faults were injected");
 }
 
 fn run(seed: u64) -> Output {
-    // In an empty folder, temporary names never collide. A collision would consume a random number
-    // and change the run.
-    let folder = tempfile::tempdir().unwrap();
+    // Temporary filenames never collide in an empty directory. A collision would consume a random
+    // number and change the run.
+    let dir = tempfile::tempdir().unwrap();
     Command::new("timeout")
-        .arg(SECONDS_MAX)
+        .arg(SEED_TIMEOUT_SECONDS)
         .arg(env::current_exe().unwrap())
         .args(["--exact", "one_seed", "--nocapture", "--test-threads=1"])
         .env(SEED, seed.to_string())
-        .env("TMPDIR", folder.path())
+        .env("TMPDIR", dir.path())
         .output()
         .unwrap()
 }
 
-/// Returns the line with the results of a seed.
 fn result_line(output: &Output) -> String {
     let text = String::from_utf8_lossy(&output.stdout);
     text.lines()
@@ -590,10 +586,13 @@ fn result_line(output: &Output) -> String {
         .to_owned()
 }
 
-/// Adds how often each fault has happened in a seed to `totals`.
+/// Adds one seed's fault counts to `totals`.
 fn add_faults(output: &Output, totals: &mut BTreeMap<String, u64>) {
     let text = String::from_utf8_lossy(&output.stdout);
-    for line in text.lines().filter_map(|line| line.strip_prefix(HAPPENED)) {
+    for line in text
+        .lines()
+        .filter_map(|line| line.strip_prefix(COVERAGE_PREFIX))
+    {
         let (count, name) = line.split_once(' ').unwrap();
         *totals.entry(name.to_owned()).or_default() += count.parse::<u64>().unwrap();
     }
@@ -603,17 +602,17 @@ fn number_from_env(name: &str, default: u64) -> u64 {
     env::var(name).map_or(default, |text| text.parse().unwrap())
 }
 
-/// Simulates a range of seeds, which environment variables can choose. Each seed causes other
-/// faults, and its child process fails if an invariant is violated.
+/// Simulates the range of seeds selected by the environment. Each seed injects different faults,
+/// and its child process fails if an invariant is violated.
 #[test]
-fn cluster_keeps_its_promises_whatever_the_seed() {
-    let first = number_from_env(FIRST, 1);
+fn invariants_hold_for_all_seeds() {
+    let first = number_from_env(FIRST_SEED, 1);
     let count = number_from_env(SEEDS, SEEDS_DEFAULT);
     let next = AtomicU64::new(first);
     let failed = Mutex::new(BTreeMap::new());
     let totals = Mutex::new(BTreeMap::new());
 
-    // One worker for each core takes the next seed, and simulates it in a child process.
+    // Run one worker per core. Each takes the next seed and simulates it in a child process.
     let work = || {
         loop {
             let seed = next.fetch_add(1, Ordering::Relaxed);
@@ -624,8 +623,8 @@ fn cluster_keeps_its_promises_whatever_the_seed() {
             println!("{}", result_line(&output));
             add_faults(&output, &mut totals.lock().unwrap());
             if !output.status.success() {
-                // The exit status is included, because it is the only sign of a child that the
-                // command `timeout` has killed: it is then 124.
+                // Include the exit status, because 124 is the only sign that `timeout` killed the
+                // child.
                 let text = format!(
                     "{}seed {seed}: {}",
                     String::from_utf8_lossy(&output.stderr),
@@ -645,7 +644,7 @@ fn cluster_keeps_its_promises_whatever_the_seed() {
 
     let failed = failed.into_inner().unwrap();
     for (seed, text) in &failed {
-        println!("{text}\nto see it again: make sim SEED={seed} SEEDS=1");
+        println!("{text}\nto reproduce: make sim SEED={seed} SEEDS=1");
     }
     assert!(
         failed.is_empty(),
@@ -654,19 +653,19 @@ fn cluster_keeps_its_promises_whatever_the_seed() {
         failed.keys()
     );
 
-    if count >= COVERING_SEEDS {
-        for name in COVERED {
-            assert!(totals.contains_key(name), "no seed has had: {name}");
+    if count >= COVERAGE_SEEDS {
+        for name in COVERAGE_POINTS {
+            assert!(totals.contains_key(name), "not covered by any seed: {name}");
         }
     }
 }
 
-/// Seed 61 found a reply that named only the last of two places. Seed 302 set the clock back
-/// between a failed attempt and its commit. Each change of the simulation changes what happens with
-/// a seed, so these seeds no longer reproduce those bugs. Known bugs are reproduced by the mutants
-/// in `tests/mutants` instead.
+/// Seed 61 once exposed a reply that listed only the second of two locations. Seed 302 set the
+/// clock back between a failed attempt and its commit. Any change to the simulation changes what a
+/// seed does, so these seeds no longer trigger those bugs. The mutants in `tests/mutants` reproduce
+/// known bugs instead.
 #[test]
-fn seeds_that_have_found_bugs_pass() {
+fn regression_seeds_pass() {
     for seed in [61, 302] {
         let output = run(seed);
         assert!(
@@ -678,14 +677,14 @@ fn seeds_that_have_found_bugs_pass() {
 }
 
 #[test]
-fn same_seed_gives_the_same_story() {
+fn same_seed_produces_same_trace() {
     for seed in [1, 2] {
-        let (once, again) = (run(seed), run(seed));
+        let (first, second) = (run(seed), run(seed));
         assert!(
-            result_line(&once).starts_with("seed "),
+            result_line(&first).starts_with("seed "),
             "{}",
-            String::from_utf8_lossy(&once.stderr)
+            String::from_utf8_lossy(&first.stderr)
         );
-        assert_eq!(result_line(&once), result_line(&again));
+        assert_eq!(result_line(&first), result_line(&second));
     }
 }

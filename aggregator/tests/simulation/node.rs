@@ -1,4 +1,4 @@
-//! One aggregator with the production code of the stores, openraft, alert submission and dispatch.
+//! A simulated aggregator that runs the production stores, openraft, alert submission and dispatch.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -13,8 +13,8 @@ use tiercel_aggregator::ingest::{self, AlertSubmitter, Parser};
 use tiercel_aggregator_config::{CurrentConfig, SharedConfig};
 use tiercel_notify::{DeliveryGuarantee, Receivers};
 use tiercel_raft::testing::openraft::ServerState;
-use tiercel_raft::testing::{LocalNode, Peers, Raft, SnapshotFolder, StateMachine};
-use tiercel_raft::{Cluster, ClusterConfig, Member, NodeId, SnapshotTriggers};
+use tiercel_raft::testing::{LocalMember, Peers, Raft, SnapshotDir, StateMachine};
+use tiercel_raft::{Cluster, ClusterConfig, Member, MemberId, SnapshotTriggers};
 use tiercel_state::Policy;
 use tiercel_tls::{ClientTls, Credentials};
 use tokio::sync::watch;
@@ -22,14 +22,14 @@ use tokio_util::sync::CancellationToken;
 
 use super::clocks::Clocks;
 use super::disk::Disk;
-use super::history::{DrivenHistory, Others, SimulatedArchive};
+use super::history::{DrivenHistory, SimulatedArchive, SimulatedPeers};
 use super::invariant_checker::InvariantChecker;
-use super::lan::{Host, Lan, Run, Wire};
+use super::lan::{Host, Lan, NetworkFactory, Run};
 use super::receiver::{ResponseMode, SimulatedReceiver};
 use super::stores::{DrivenLog, WatchedMachine};
 use super::{route, up_to};
 
-/// Small, so that short runs have many snapshots, and peers need one after a short absence.
+/// Low thresholds, so that short runs take many snapshots and peers need one after a brief outage.
 const SNAPSHOT_TRIGGERS: SnapshotTriggers = SnapshotTriggers {
     entries: 60,
     bytes: 64 << 10,
@@ -44,18 +44,18 @@ pub(super) const POLICY: Policy = Policy {
     summary_interval_ms: 5_000,
 };
 
-/// Limit for the disk operations between the decision to cut the power and the cut.
+/// The maximum number of disk operations between scheduling a power cut and the cut itself.
 const LAST_OPERATIONS_MAX: u64 = 40;
 
-/// Longest time between two reads of the commit index.
-const QUESTION_PAUSE_MS_MAX: u64 = 200;
+/// The maximum interval between read index requests.
+const READ_INTERVAL_MS_MAX: u64 = 200;
 
-/// Shared by all nodes of a cluster.
+/// The setup shared by all members.
 pub(super) struct SharedSetup {
     pub(super) lan: Lan,
     pub(super) clocks: Clocks,
     pub(super) checker: InvariantChecker,
-    pub(super) members: BTreeMap<NodeId, Member>,
+    pub(super) members: BTreeMap<MemberId, Member>,
     pub(super) parser: Arc<Parser>,
     pub(super) credentials: Credentials,
     /// Response mode and delivery guarantee of each receiver, by name.
@@ -63,23 +63,23 @@ pub(super) struct SharedSetup {
     pub(super) archive: SimulatedArchive,
 }
 
-/// One node, with or without power.
-pub(super) struct Node {
-    pub(super) id: NodeId,
+/// One member, which may be powered off.
+pub(super) struct SimulatedMember {
+    pub(super) id: MemberId,
     disk: Disk,
     snapshots: TempDir,
     /// The alert history of the current run, or of the last run while the power is off.
     pub(super) history: Option<Arc<DrivenHistory>>,
     runs: u64,
-    /// Cluster handle and power of the current run; `None` without power.
+    /// The current run's cluster handle and power token, or `None` while powered off.
     running: Option<(Cluster, CancellationToken)>,
-    /// Alert submitters of all runs. Dropping one would end its actor, which would stop the thread
-    /// of the simulation.
+    /// Alert submitters from all runs. Dropping one would stop its actor, and with it the
+    /// simulation thread.
     submitters: Vec<AlertSubmitter>,
 }
 
-impl Node {
-    pub(super) fn new(id: NodeId) -> Self {
+impl SimulatedMember {
+    pub(super) fn new(id: MemberId) -> Self {
         Self {
             id,
             disk: Disk::default(),
@@ -91,8 +91,8 @@ impl Node {
         }
     }
 
-    /// Replaces this powered-off node with a new, empty node that has the ID `id`.
-    pub(super) fn replace(&mut self, id: NodeId) {
+    /// Replaces this powered-off member with a new, empty one.
+    pub(super) fn replace(&mut self, id: MemberId) {
         *self = Self {
             submitters: std::mem::take(&mut self.submitters),
             ..Self::new(id)
@@ -103,16 +103,16 @@ impl Node {
         self.running.as_ref().map(|(cluster, _)| cluster)
     }
 
-    /// Starts the node with the data on its disk.
+    /// Starts the member from the data on its disk.
     pub(super) async fn start(&mut self, setup: &SharedSetup) {
         self.runs += 1;
         let run = Run {
-            node: self.id,
+            member_id: self.id,
             number: self.runs,
         };
-        setup.checker.log(format!("node {} starts", self.id));
+        setup.checker.log(format!("starting member {}", self.id));
         let config = ClusterConfig {
-            node: self.id,
+            member_id: self.id,
             data: self.snapshots.path().to_owned(),
             members: setup.members.clone(),
             bootstrap: setup.members.contains_key(&self.id),
@@ -123,28 +123,26 @@ impl Node {
             checksum_interval: Duration::from_secs(300),
         };
 
-        // Open the storage, and start Raft on the simulated network. The `Driven` log and history
-        // are written by tasks of the simulation instead of by threads of their own.
+        // Open the storage and start Raft on the simulated network. Simulation tasks drive the log
+        // and history writers, which normally have their own threads.
         let log = DrivenLog::open(&self.disk, run);
-        let snapshots = SnapshotFolder::open(self.snapshots.path()).unwrap();
+        let snapshots = SnapshotDir::open(self.snapshots.path()).unwrap();
 
-        // Cancelling this token simulates a power cut, which ends the tasks of this run.
+        // Canceling this token simulates a power cut and stops this run's tasks.
         let power = CancellationToken::new();
         let sink = DrivenHistory::open(self.history.as_deref(), &setup.checker, &power);
         self.history = Some(sink.clone());
         let history = sink.history.clone();
         let machine = StateMachine::open(snapshots, sink).unwrap();
-        let local_node = LocalNode {
-            node: self.id,
+        let local_member = LocalMember {
+            member_id: self.id,
             disk: log.store.disk(),
             state: machine.shared(),
         };
-        let peers = Peers::new(local_node, ClientTls::new(&setup.credentials));
+        let peers = Peers::new(local_member, ClientTls::new(&setup.credentials));
         let store = log.store.clone();
 
-        // `Wire` connects Raft to the simulated network, and `WatchedMachine` shows each applied
-        // entry to the invariant checker.
-        let wire = Wire {
+        let network = NetworkFactory {
             lan: setup.lan.clone(),
             from: run,
         };
@@ -156,14 +154,14 @@ impl Node {
         let raft = Raft::new(
             self.id,
             Arc::new(config.build().unwrap()),
-            wire,
+            network,
             log,
             machine,
         )
         .await
         .unwrap();
 
-        // The node need not verify its membership with the other members first.
+        // Skip verifying membership with the other members.
         let (_, is_membership_verified) = watch::channel(true);
         let (cluster, _) = Cluster::new(
             &config,
@@ -174,7 +172,7 @@ impl Node {
             is_membership_verified,
         );
 
-        // Start the services: ingest, clocks, replication of the history, archives and delivery.
+        // Start the services: ingest, clock probes, history replication, archives and delivery.
         let receivers = self.receivers(setup, &power);
         let config = CurrentConfig::from(SharedConfig {
             policy: POLICY,
@@ -194,7 +192,7 @@ impl Node {
             cluster: cluster.clone(),
             submitter,
             history: history.clone(),
-            handing_over: Arc::default(),
+            forward_lock: Arc::default(),
             power: power.clone(),
         };
         setup.lan.attach(host.clone());
@@ -202,7 +200,7 @@ impl Node {
         let probes = clocks.probe(setup.lan.clone(), host, setup.checker.clone());
         actix::spawn(power.clone().run_until_cancelled_owned(probes));
 
-        let replica = history.replica(Others {
+        let replica = history.replica(SimulatedPeers {
             lan: setup.lan.clone(),
             run,
             cluster: Some(cluster.clone()),
@@ -251,7 +249,8 @@ impl Node {
         receivers
     }
 
-    /// Cuts the power, if possible during a write. Later messages of this run are dropped.
+    /// Cuts the power, ideally in the middle of a write. Any later messages from this run are
+    /// dropped.
     pub(super) async fn cut_power(&mut self, setup: &SharedSetup) {
         let Some((_, power)) = self.running.take() else {
             return;
@@ -262,8 +261,8 @@ impl Node {
         let host = setup.lan.detach(self.id);
         power.cancel();
         self.disk = self.disk.cut_power(&mut rand::rng());
-        setup.checker.log(format!("node {} has no power", self.id));
-        // Saves time: the timers of this run have no effect any more.
+        setup.checker.log(format!("member {} lost power", self.id));
+        // This run's timers no longer have any effect, so stop them to speed up the simulation.
         tokio::spawn(async move { host.raft.shutdown().await });
     }
 }
@@ -273,18 +272,18 @@ async fn watch_leadership(raft: Raft, checker: InvariantChecker, run: Run) {
     let mut last_term = 0;
     while metrics.changed().await.is_ok() {
         let (state, term) = {
-            let seen = metrics.borrow_and_update();
-            (seen.state, seen.current_term)
+            let current = metrics.borrow_and_update();
+            (current.state, current.current_term)
         };
         if state == ServerState::Leader && term != last_term {
             last_term = term;
-            checker.leads(run, term);
+            checker.on_elected(run, term);
         }
     }
 }
 
-/// Checks that a leader never confirms a read index below an index that any node had already
-/// applied.
+/// Checks that a leader never confirms a read index lower than an index that some member has
+/// already applied.
 async fn watch_read_index(
     cluster: Cluster,
     checker: InvariantChecker,
@@ -292,30 +291,30 @@ async fn watch_read_index(
     power: CancellationToken,
 ) {
     while !power.is_cancelled() {
-        tokio::time::sleep(up_to(QUESTION_PAUSE_MS_MAX)).await;
-        let shown = checker.applied_index();
+        tokio::time::sleep(up_to(READ_INTERVAL_MS_MAX)).await;
+        let applied = checker.applied_index();
         if let Ok(committed) = cluster.read_index().await
-            && committed < shown
+            && committed < applied
             && !power.is_cancelled()
         {
             checker.report_violation(format!(
-                "node {} said that {committed} is committed after {shown} was shown",
-                run.node
+                "member {} returned read index {committed} after {applied} was applied",
+                run.member_id
             ));
         }
     }
 }
 
-/// openraft 0.9 fails if a leader loses its office while it starts to send a snapshot. The service
-/// manager restarts the node, as after a crash.
+/// openraft 0.9 fails if a leader steps down just as it starts sending a snapshot. The service
+/// manager restarts the member, as it would after a crash.
 const KNOWN_FAILURE: &str = "replication channel closed";
 
-/// Checks that a node fails only if its disk has failed.
+/// Checks that a member fails only when its disk does.
 async fn watch_failure(cluster: Cluster, checker: InvariantChecker, run: Run, disk: Disk) {
     let failure = cluster.failed().await.to_string();
     if failure.contains(KNOWN_FAILURE) {
-        checker.log(format!("node {} failed: {failure}", run.node));
+        checker.log(format!("member {} failed: {failure}", run.member_id));
     } else if !disk.is_dead() {
-        checker.report_violation(format!("node {} failed: {failure}", run.node));
+        checker.report_violation(format!("member {} failed: {failure}", run.member_id));
     }
 }

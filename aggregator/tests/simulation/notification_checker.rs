@@ -1,8 +1,8 @@
-//! Finds accepted alerts that a receiver should have been notified about, but was not.
+//! Finds accepted alerts that a receiver should have been notified about but wasn't.
 //!
-//! What a receiver must know follows from the accepted alerts, the route tree and the actions of
-//! people. What it knows is the content of the notifications that arrived. Fingerprints and
-//! counters of the state are not used.
+//! The expected notifications are derived from the accepted alerts, the route tree and user
+//! actions, and then compared with the notifications that arrived. The check doesn't rely on the
+//! state's fingerprints or counters.
 
 use std::collections::BTreeMap;
 
@@ -15,28 +15,27 @@ use tiercel_state::{
 use super::node::POLICY;
 use super::{RECEIVER_WITH_THREADS, REPEAT_INTERVAL_MS, route};
 
-/// Rule name of summaries for senders that exceed their limit for all rules.
+/// The rule name used in summaries when a sender exceeds its overall rate limit.
 const OTHER_RULES: &str = "other rules";
 
 /// How long a notification covers later alerts about the same subject. A group repeats a finding
-/// only after its repeat interval, and a new deduplication window can open just before.
-const KNOWN_MS: u64 = REPEAT_INTERVAL_MS + POLICY.dedup_window_ms;
+/// only after its repeat interval, and a new deduplication window can open just before the interval
+/// ends.
+const COVERAGE_MS: u64 = REPEAT_INTERVAL_MS + POLICY.dedup_window_ms;
 
-/// Like `KNOWN_MS`, for a receiver with incidents: a thread repeats a finding after four hours.
-const THREAD_KNOWN_MS: u64 = 4 * 3_600_000 + POLICY.dedup_window_ms;
+/// Like `COVERAGE_MS`, but for incident threads, which repeat a finding after four hours.
+const THREAD_COVERAGE_MS: u64 = 4 * 3_600_000 + POLICY.dedup_window_ms;
 
-/// What people did, and what receivers were notified about. All times are those of the replicated
-/// state.
+/// Tracks user actions and delivered notifications. All timestamps come from the replicated state.
 #[derive(Default)]
 pub(super) struct NotificationChecker {
     /// First arrival of each notification.
     arrivals: BTreeMap<(Text, NotificationId), (UnixMillis, Content)>,
-    /// The actions of people with their times, by log index.
+    /// User actions and their timestamps, keyed by log index.
     actions: BTreeMap<u64, (UnixMillis, UserAction)>,
 }
 
-/// What an alert is about: a rule, a command and a resource. Each subject needs its own
-/// investigation.
+/// The rule, command and resource that an alert is about. Each subject needs its own investigation.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Subject {
     rule: Text,
@@ -61,13 +60,13 @@ impl NotificationChecker {
         self.actions.insert(log_index, (at, action));
     }
 
-    /// Returns the notifications that arrived.
+    /// Returns the contents of the notifications that arrived.
     pub(super) fn contents(&self) -> impl Iterator<Item = &Content> {
         self.arrivals.values().map(|(_, content)| content)
     }
 
-    /// Returns a description of each alert that a receiver should know about and does not.
-    /// `receivers` are those that get every notification at least once.
+    /// Describes each alert that a receiver should have been notified about but wasn't. `receivers`
+    /// lists the at-least-once receivers.
     pub(super) fn find_unnotified<'a>(
         &self,
         records: impl Iterator<Item = &'a Record>,
@@ -77,13 +76,12 @@ impl NotificationChecker {
         for record in records {
             let alert = record.alert.decode().unwrap();
             by_subject
-                .entry(Subject::of(&alert))
+                .entry(Subject::from_alert(&alert))
                 .or_default()
                 .push(AcceptedAlert { record, alert });
         }
 
-        // A subject is a rule, a command and a resource. Each alert is checked together with the
-        // earlier alerts of its subject.
+        // Check each alert in the context of earlier alerts with the same subject.
         let mut violations = Vec::new();
         for (subject, alerts) in &mut by_subject {
             alerts.sort_by_key(|accepted| accepted.record.number);
@@ -106,15 +104,14 @@ impl NotificationChecker {
         for receiver in receivers {
             let alerts = by_subject
                 .values()
-                .flat_map(|alerts| first_of_windows(alerts));
+                .flat_map(|alerts| first_in_each_window(alerts));
             violations.extend(self.find_uncounted(alerts, receiver));
         }
         violations
     }
 
-    /// Checks that the outcome of the last of these alerts is justified, or returns why it is not.
-    /// The alerts are those of one subject, in the order in which they were accepted. `receivers`
-    /// are those that get every notification at least once.
+    /// Checks that the outcome of the last alert is justified. `alerts` must share one subject and
+    /// be in the order they were accepted.
     fn check(
         &self,
         subject: &Subject,
@@ -128,16 +125,15 @@ impl NotificationChecker {
         match &record.outcome {
             AlertOutcome::Silenced { by, .. } => {
                 let is_silenced = self
-                    .silences_of(alert)
+                    .matching_silences(alert)
                     .any(|(set_at, silence)| silence.id == *by && set_at <= now);
                 is_silenced
                     .then_some(())
-                    .ok_or_else(|| "no person silenced it".to_owned())
+                    .ok_or_else(|| "no user silenced it".to_owned())
             }
             AlertOutcome::Acknowledged { .. } => {
-                // An acknowledgement justifies the outcome only if the incident already had an
-                // alert of this subject when it was acknowledged, with at least this alert's
-                // priority.
+                // An acknowledgment justifies the outcome only if the incident already had an alert
+                // with this subject and at least this priority.
                 let is_known = |at: UnixMillis| {
                     earlier.iter().any(|known| {
                         known.record.received_at <= at
@@ -145,27 +141,27 @@ impl NotificationChecker {
                             && known.alert.priority.is_at_least(alert.priority)
                     })
                 };
-                self.decisions_about(subject, record)
+                self.decisions_for(subject, record)
                     .any(|(at, decision)| {
                         *decision == Decision::Acknowledge && at <= now && is_known(at)
                     })
                     .then_some(())
-                    .ok_or_else(|| "no person acknowledged it".to_owned())
+                    .ok_or_else(|| "no user acknowledged it".to_owned())
             }
 
-            // Nothing that the simulation configures or does can cause these outcomes.
+            // The simulation never triggers these outcomes.
             AlertOutcome::Inhibited { .. } | AlertOutcome::Muted { .. } | AlertOutcome::NoRoute => {
-                Err("no rule says so".to_owned())
+                Err("nothing in the configuration causes this outcome".to_owned())
             }
 
-            // Each of `receivers` to which the routes lead must have learnt about the subject.
+            // Every receiver that the alert is routed to must have been notified about the subject.
             AlertOutcome::Notified { .. }
             | AlertOutcome::Duplicate { .. }
             | AlertOutcome::RateLimited => {
                 let targets = route().targets(alert, now).receivers;
                 let mut selected = receivers
                     .iter()
-                    .filter(|name| targets.iter().any(|it| *it.receiver == ***name));
+                    .filter(|name| targets.iter().any(|target| *target.receiver == ***name));
                 let unnotified =
                     selected.find(|receiver| !self.is_notified(receiver, subject, alerts));
                 unnotified.map_or(Ok(()), |receiver| {
@@ -175,60 +171,60 @@ impl NotificationChecker {
         }
     }
 
-    /// Returns whether the last of `alerts` is covered for this receiver: a notification names its
-    /// subject, a rate-limit summary counts it, or a person silenced or resolved it.
+    /// Returns whether the last alert is covered for this receiver: a notification names its
+    /// subject, a rate-limit summary counts it, or a user silenced or resolved it.
     fn is_notified(&self, receiver: &str, subject: &Subject, alerts: &[AcceptedAlert<'_>]) -> bool {
         let Some(AcceptedAlert { record, alert }) = alerts.last() else {
             return true;
         };
         let now = record.received_at;
 
-        // A notification or a summary covers the alert only if it is recent enough.
-        // The receiver with threads for incidents gets a finding repeated less often.
-        let covers_ms = if receiver == RECEIVER_WITH_THREADS {
-            THREAD_KNOWN_MS
+        // Only a recent notification or summary covers the alert. Incident threads repeat findings
+        // less often.
+        let coverage_ms = if receiver == RECEIVER_WITH_THREADS {
+            THREAD_COVERAGE_MS
         } else {
-            KNOWN_MS
+            COVERAGE_MS
         };
-        let known_since = UnixMillis(now.0 - covers_ms);
+        let cutoff = UnixMillis(now.0 - coverage_ms);
         let arrivals = || {
             self.arrivals
                 .iter()
                 .filter(|((to, _), _)| **to == *receiver)
                 .map(|(_, arrival)| arrival)
         };
-        let is_named = arrivals()
-            .any(|(at, content)| *at >= known_since && subject.is_in(content, alert.priority));
+        let is_named =
+            arrivals().any(|(at, content)| *at >= cutoff && subject.is_in(content, alert.priority));
 
         // Summaries do not count duplicates, so any recent rate-limited alert of this subject will
         // do.
-        let mut rate_limited = alerts
-            .iter()
-            .filter(|it| it.record.received_at >= known_since && it.is_rate_limited(receiver));
-        let is_counted = |it: &AcceptedAlert<'_>| {
-            arrivals().any(|(_, content)| it.is_counted_in(content, alert.priority))
+        let mut rate_limited = alerts.iter().filter(|accepted| {
+            accepted.record.received_at >= cutoff && accepted.is_rate_limited(receiver)
+        });
+        let is_counted = |accepted: &AcceptedAlert<'_>| {
+            arrivals().any(|(_, content)| accepted.is_counted_in(content, alert.priority))
         };
         is_named
             || rate_limited.any(is_counted)
             || self
-                .silences_of(alert)
+                .matching_silences(alert)
                 .any(|(_, silence)| now < silence.ends_at)
             || self.is_resolved_for(receiver, subject, record)
     }
 
-    /// Returns whether a person resolved the incident after the alert arrived, so that no
-    /// notification is needed. This applies only to the receiver with threads.
+    /// Returns whether a user resolved the incident after the alert arrived, making a notification
+    /// unnecessary. This applies only to the receiver with threads.
     fn is_resolved_for(&self, receiver: &str, subject: &Subject, record: &Record) -> bool {
         receiver == RECEIVER_WITH_THREADS
-            && self.decisions_about(subject, record).any(|(at, decision)| {
+            && self.decisions_for(subject, record).any(|(at, decision)| {
                 matches!(decision, Decision::Resolve(_)) && at >= record.received_at
             })
     }
 
-    /// Returns the decisions about the incident of an alert, with their times. Simulated people
-    /// write the origin that they mean into the note of a decision. A decision counts only if its
-    /// note names the origin of the alert.
-    fn decisions_about(
+    /// Returns the decisions on an alert's incident, with their timestamps. Simulated users put the
+    /// intended origin in the decision's note, and a decision applies only if the note matches the
+    /// alert's origin.
+    fn decisions_for(
         &self,
         subject: &Subject,
         record: &Record,
@@ -242,13 +238,15 @@ impl NotificationChecker {
             else {
                 return None;
             };
-            let is_about_it = incidents.iter().any(|it| Some(it.id) == record.incident);
-            (is_about_it && **note == *subject.origin()).then_some((*at, decision))
+            let matches_incident = incidents
+                .iter()
+                .any(|incident| Some(incident.id) == record.incident);
+            (matches_incident && **note == *subject.origin()).then_some((*at, decision))
         })
     }
 
-    /// Returns a violation for each host whose rate-limited alerts are not all counted in the
-    /// summaries that `receiver` has got.
+    /// Returns a violation for each host whose rate-limited alerts aren't all counted in the
+    /// summaries sent to `receiver`.
     fn find_uncounted<'a>(
         &self,
         alerts: impl Iterator<Item = &'a AcceptedAlert<'a>>,
@@ -260,16 +258,19 @@ impl NotificationChecker {
         };
         let mut uncounted: BTreeMap<&str, i64> = BTreeMap::new();
 
-        // Add up the rate-limited alerts that the receiver has no other way to know about.
-        for AcceptedAlert { record, alert } in alerts.filter(|it| it.is_rate_limited(receiver)) {
+        // Count the rate-limited alerts that only a summary can cover.
+        for AcceptedAlert { record, alert } in
+            alerts.filter(|accepted| accepted.is_rate_limited(receiver))
+        {
             let is_silenced = self
-                .silences_of(alert)
+                .matching_silences(alert)
                 .any(|(_, silence)| record.received_at < silence.ends_at);
-            // An alert has one outcome for all receivers. So it can be rate-limited although this
-            // receiver has the finding in a thread.
+            // An alert has one outcome for all receivers, so it can be rate-limited even though
+            // this receiver has the finding in a thread.
             let is_in_thread = receiver == RECEIVER_WITH_THREADS
-                && received().any(|content| Subject::of(alert).is_in(content, alert.priority));
-            let is_resolved = self.is_resolved_for(receiver, &Subject::of(alert), record);
+                && received()
+                    .any(|content| Subject::from_alert(alert).is_in(content, alert.priority));
+            let is_resolved = self.is_resolved_for(receiver, &Subject::from_alert(alert), record);
             *uncounted.entry(&record.alert.hostname).or_default() +=
                 i64::from(!is_silenced && !is_in_thread && !is_resolved);
         }
@@ -277,21 +278,21 @@ impl NotificationChecker {
         // Subtract the alerts that the summaries count.
         for content in received() {
             if let Content::RateLimitSummary(summary) = content {
-                for ((_, hostname), counted) in &summary.hosts {
-                    *uncounted.entry(hostname).or_default() -= counted.alerts.cast_signed();
+                for ((_, hostname), host_count) in &summary.hosts {
+                    *uncounted.entry(hostname).or_default() -= host_count.alerts.cast_signed();
                 }
             }
         }
 
         uncounted.retain(|_, alerts| *alerts > 0);
         let describe = |(hostname, alerts)| {
-            format!("no summary for {receiver} counts {alerts} alerts of {hostname}")
+            format!("summaries for {receiver} are missing {alerts} alerts from {hostname}")
         };
         uncounted.into_iter().map(describe).collect()
     }
 
-    /// Returns the silences that match the alert, each with the time of its creation.
-    fn silences_of(&self, alert: &Alert) -> impl Iterator<Item = (UnixMillis, &Silence)> {
+    /// Returns the silences that match the alert, with their creation times.
+    fn matching_silences(&self, alert: &Alert) -> impl Iterator<Item = (UnixMillis, &Silence)> {
         self.actions.values().filter_map(move |(at, action)| {
             let UserAction::SetSilence(silence) = action else {
                 return None;
@@ -306,7 +307,7 @@ impl NotificationChecker {
 }
 
 impl Subject {
-    pub(super) fn of(alert: &Alert) -> Self {
+    pub(super) fn from_alert(alert: &Alert) -> Self {
         let text = |name| alert.field(name).map(ToString::to_string);
         let resource = match (text("k8s.ns.name"), text("container.name")) {
             (Some(namespace), _) => format!("{namespace}/cart"),
@@ -325,14 +326,15 @@ impl Subject {
         &self.resource
     }
 
-    /// Returns whether a notification names the resource, perhaps with a further node of its workload.
+    /// Returns whether `resource` names this subject's resource. A workload may have an ` on NODE`
+    /// suffix.
     fn is_named_by(&self, resource: &str) -> bool {
         let workload = resource.split_once(" on ").map(|(name, _)| name);
         resource == self.resource
             || (self.resource.contains('/') && workload == Some(&self.resource))
     }
 
-    /// Whether the content names the subject, with at least this priority.
+    /// Returns whether `content` names this subject with at least the given priority.
     fn is_in(&self, content: &Content, priority: Priority) -> bool {
         let has_command =
             |alert: &Alert| alert.field("proc.cmdline").unwrap().to_string() == self.command;
@@ -360,9 +362,9 @@ impl Subject {
     }
 }
 
-/// Returns the alerts of one subject without those that follow a reported one within the
-/// deduplication window. These may be duplicates for some receivers, whatever their outcome is.
-fn first_of_windows<'a>(
+/// Filters one subject's alerts, skipping any in the deduplication window of a reported alert. The
+/// skipped alerts may be duplicates for some receivers, regardless of their outcome.
+fn first_in_each_window<'a>(
     alerts: &'a [AcceptedAlert<'a>],
 ) -> impl Iterator<Item = &'a AcceptedAlert<'a>> {
     let mut reported_at: Option<UnixMillis> = None;
@@ -380,7 +382,7 @@ fn first_of_windows<'a>(
 }
 
 impl AcceptedAlert<'_> {
-    /// Whether a summary must count the alert for the receiver. Groups are not rate-limited.
+    /// Returns whether a summary for `receiver` must count this alert. Groups aren't rate-limited.
     fn is_rate_limited(&self, receiver: &str) -> bool {
         let Record { alert, outcome, .. } = self.record;
         alert
@@ -390,7 +392,7 @@ impl AcceptedAlert<'_> {
             && match outcome {
                 AlertOutcome::RateLimited => true,
                 AlertOutcome::Notified { receivers } => {
-                    receivers.iter().all(|it| **it != *receiver)
+                    receivers.iter().all(|name| **name != *receiver)
                 }
                 AlertOutcome::Duplicate { .. }
                 | AlertOutcome::NoRoute

@@ -1,4 +1,4 @@
-//! Simulated receivers, whose response mode changes.
+//! Simulated receivers whose behavior can change during a run.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -15,14 +15,14 @@ use tokio_util::sync::CancellationToken;
 use super::invariant_checker::InvariantChecker;
 use super::up_to;
 
-/// Time limit of an attempt.
+/// The timeout for one delivery attempt.
 const TIMEOUT: Duration = Duration::from_secs(4);
 
-/// Behaviour of a receiver.
+/// How a receiver responds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Behaviour {
+pub(super) enum Behavior {
     /// Accepts all notifications.
-    Well,
+    Healthy,
     /// Refuses connections.
     Down,
     /// Accepts all notifications, but never responds.
@@ -33,32 +33,37 @@ pub(super) enum Behaviour {
     Busy,
 }
 
-impl Behaviour {
-    pub(super) const ALL: [Self; 5] =
-        [Self::Well, Self::Down, Self::Silent, Self::Slow, Self::Busy];
+impl Behavior {
+    pub(super) const ALL: [Self; 5] = [
+        Self::Healthy,
+        Self::Down,
+        Self::Silent,
+        Self::Slow,
+        Self::Busy,
+    ];
 }
 
-/// Current behaviour of one receiver. Clones share it.
+/// A receiver's current behavior. Clones share their state.
 #[derive(Debug, Clone, Default)]
 pub(super) struct ResponseMode(Arc<AtomicU32>);
 
 impl ResponseMode {
-    pub(super) fn set(&self, behaviour: Behaviour) {
-        self.0.store(behaviour as u32, Ordering::Relaxed);
+    pub(super) fn set(&self, behavior: Behavior) {
+        self.0.store(behavior as u32, Ordering::Relaxed);
     }
 
-    pub(super) fn behaviour(&self) -> Behaviour {
-        Behaviour::ALL[self.0.load(Ordering::Relaxed) as usize]
+    pub(super) fn behavior(&self) -> Behavior {
+        Behavior::ALL[self.0.load(Ordering::Relaxed) as usize]
     }
 }
 
-/// Access to a receiver from one run of a node.
+/// A member's handle to a receiver during one run.
 pub(super) struct SimulatedReceiver {
     pub(super) mode: ResponseMode,
     pub(super) checker: InvariantChecker,
-    /// Whether the receiver permits duplicates.
+    /// Whether the receiver allows duplicates.
     pub(super) may_duplicate: bool,
-    /// Cancelled when the node loses power.
+    /// Canceled when the member loses power.
     pub(super) power: CancellationToken,
 }
 
@@ -68,11 +73,14 @@ impl std::fmt::Debug for SimulatedReceiver {
     }
 }
 
-fn failed(after: Option<Duration>, text: &'static str) -> Result<Option<Text>, DeliveryError> {
+fn retryable_error(
+    after: Option<Duration>,
+    message: &'static str,
+) -> Result<Option<Text>, DeliveryError> {
     Err(DeliveryError::Retryable {
         after,
         may_have_arrived: false,
-        source: anyhow::anyhow!(text),
+        source: anyhow::anyhow!(message),
     })
 }
 
@@ -87,46 +95,44 @@ impl Receiver for SimulatedReceiver {
 }
 
 impl Notifier for SimulatedReceiver {
-    /// Simulates one attempt according to the current behaviour of the receiver, and reports its
-    /// arrival to the checker. `power` is cancelled when the sending node loses power. A `Silent`
-    /// receiver gets the notification but never responds. `up_to` is a random time in milliseconds.
+    /// Simulates one delivery attempt and reports any arrival to the checker.
     fn deliver<'a>(
         &'a self,
         notification: &'a Notification,
     ) -> BoxFuture<'a, Result<Option<Text>, DeliveryError>> {
         Box::pin(async move {
-            let behaviour = self.mode.behaviour();
-            // Every receiver is slow at times, so that attempts of two leaders overlap.
-            let is_slow = behaviour == Behaviour::Slow || rand::rng().random_ratio(1, 8);
+            let behavior = self.mode.behavior();
+            // Every receiver is occasionally slow, so that attempts by two leaders can overlap.
+            let is_slow = behavior == Behavior::Slow || rand::rng().random_ratio(1, 8);
             tokio::time::sleep(up_to(if is_slow { 6_000 } else { 10 })).await;
 
-            // A sender that has lost power never learns the result, so its attempt never ends.
-            match behaviour {
+            // A sender that lost power never sees the result, so its attempt hangs.
+            match behavior {
                 _ if self.power.is_cancelled() => return std::future::pending().await,
-                Behaviour::Down => return failed(None, "connection refused"),
-                Behaviour::Busy => {
+                Behavior::Down => return retryable_error(None, "connection refused"),
+                Behavior::Busy => {
                     let retry_after = Duration::from_secs(2);
-                    return failed(Some(retry_after), "too many requests");
+                    return retryable_error(Some(retry_after), "too many requests");
                 }
-                Behaviour::Well | Behaviour::Silent | Behaviour::Slow => {}
+                Behavior::Healthy | Behavior::Silent | Behavior::Slow => {}
             }
 
-            // The request is already sent, so it arrives even if the sender loses power.
-            let (answer, answered) = oneshot::channel();
+            // The request is now in flight, so it arrives even if the sender loses power.
+            let (response_tx, response_rx) = oneshot::channel();
             let checker = self.checker.clone();
             let message = notification.clone();
             let may_duplicate = self.may_duplicate;
             tokio::spawn(async move {
                 tokio::time::sleep(up_to(10)).await;
-                checker.arrived(&message, may_duplicate);
-                if behaviour != Behaviour::Silent {
+                checker.on_arrival(&message, may_duplicate);
+                if behavior != Behavior::Silent {
                     tokio::time::sleep(up_to(10)).await;
-                    answer.send(()).ok();
+                    response_tx.send(()).ok();
                 }
             });
 
-            // If the receiver is silent or the power is lost by now, the attempt never ends.
-            match answered.await {
+            // The attempt hangs if the receiver is silent or the sender has since lost power.
+            match response_rx.await {
                 Ok(()) if !self.power.is_cancelled() => Ok(None),
                 Ok(()) | Err(_) => std::future::pending().await,
             }

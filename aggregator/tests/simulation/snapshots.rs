@@ -1,4 +1,4 @@
-//! Snapshots of the machine of an agent, to which it is reverted or from which it is cloned.
+//! VM snapshots, used to revert or clone an agent's machine.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -10,15 +10,15 @@ use super::agent::Agent;
 use super::spool::Spool;
 use super::up_to;
 
-/// Longest time between a snapshot and its use, and between its use and the next snapshot.
-const PAUSE_MS_MAX: u64 = 4_000;
+/// The maximum interval between taking a snapshot and using it, and between using it and taking the
+/// next one.
+const INTERVAL_MS_MAX: u64 = 4_000;
 
-/// What a snapshot contains.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum SnapshotKind {
-    /// The machine boots from the snapshot, so the agent begins a new run.
+    /// The machine boots from the snapshot, so the agent starts a new run.
     Disk,
-    /// The run of the agent continues from the snapshot, with the same IDs.
+    /// The agent resumes its run from the snapshot, with the same IDs.
     Memory,
 }
 
@@ -26,17 +26,17 @@ pub(super) enum SnapshotKind {
 #[derive(Clone)]
 pub(super) struct Machine {
     pub(super) spool: Spool,
-    /// When the clock of the machine showed zero.
-    clock_origin: Instant,
+    /// The instant at which the machine's clock read zero.
+    clock_epoch: Instant,
 }
 
-/// Takes snapshots of one machine, and uses each of them once.
+/// Takes snapshots of one machine and uses each snapshot once.
 pub(super) struct Snapshots {
     kind: SnapshotKind,
-    /// The snapshot that was not used yet, and when it was taken.
-    taken: Option<(Machine, Instant)>,
+    /// The unused snapshot, and when it was taken.
+    pending: Option<(Machine, Instant)>,
     due_at: Instant,
-    /// One clone is enough, and further ones would slow the simulation.
+    /// One clone is enough. More would slow down the simulation.
     has_clone: bool,
 }
 
@@ -47,14 +47,14 @@ impl Machine {
         spool.open();
         Self {
             spool,
-            clock_origin: Instant::now(),
+            clock_epoch: Instant::now(),
         }
     }
 
-    /// Returns the time for a new alert. Its number fills the digits below the millisecond, so that
-    /// the time identifies the alert.
+    /// Returns the timestamp for a new alert. `number` fills the sub-millisecond digits to make the
+    /// timestamp unique.
     pub(super) fn alert_time(&self, number: u64) -> Timestamp {
-        let millis = u64::try_from(self.clock_origin.elapsed().as_millis()).unwrap();
+        let millis = u64::try_from(self.clock_epoch.elapsed().as_millis()).unwrap();
         Timestamp(millis * 1_000_000 + number)
     }
 }
@@ -63,22 +63,23 @@ impl Snapshots {
     pub(super) fn new(kind: SnapshotKind) -> Self {
         Self {
             kind,
-            taken: None,
-            due_at: Instant::now() + up_to(PAUSE_MS_MAX),
+            pending: None,
+            due_at: Instant::now() + up_to(INTERVAL_MS_MAX),
             has_clone: false,
         }
     }
 
-    /// Takes or uses a snapshot if that is due. Returns the earlier machine if `current` is reverted.
+    /// Takes or uses a snapshot if one is due. Returns the restored machine if `current` is
+    /// reverted.
     pub(super) fn step(&mut self, agent: &Agent, current: &Machine) -> Option<Machine> {
         let now = Instant::now();
         if now < self.due_at || now >= agent.busy_until {
             return None;
         }
-        self.due_at = now + up_to(PAUSE_MS_MAX);
+        self.due_at = now + up_to(INTERVAL_MS_MAX);
 
-        let Some((snapshot, taken_at)) = self.taken.take() else {
-            self.taken = Some((current.clone(), now));
+        let Some((snapshot, taken_at)) = self.pending.take() else {
+            self.pending = Some((current.clone(), now));
             return None;
         };
         let restored = self.restore(agent, snapshot, now - taken_at);
@@ -93,7 +94,7 @@ impl Snapshots {
             return None;
         }
 
-        // The revert destroys the alerts that are younger than the snapshot and have no ack yet.
+        // The revert destroys unacked alerts that are newer than the snapshot.
         let kept = BTreeSet::from_iter(restored.spool.unacked());
         let destroyed = current.spool.unacked().filter(|time| !kept.contains(time));
         agent
@@ -106,19 +107,21 @@ impl Snapshots {
         Some(restored)
     }
 
-    /// Returns the machine that runs from a snapshot of this age.
+    /// Restores a machine from a snapshot taken `age` ago.
     fn restore(&self, agent: &Agent, mut machine: Machine, age: Duration) -> Machine {
         match self.kind {
             SnapshotKind::Disk => machine.spool.open(),
             SnapshotKind::Memory => {
                 let unacked = machine.spool.unacked();
-                agent.checker.with_ledger(|ledger| ledger.copy(unacked));
+                agent
+                    .checker
+                    .with_ledger(|ledger| ledger.allow_duplicates(unacked));
             }
         }
 
-        // Not every hypervisor corrects the clock of its guest.
+        // Not every hypervisor corrects the guest's clock.
         if rand::random() {
-            machine.clock_origin += age;
+            machine.clock_epoch += age;
         }
         machine
     }

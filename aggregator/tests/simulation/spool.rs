@@ -1,15 +1,15 @@
-//! A spool in memory, which can be copied for a snapshot. Its methods follow those of the real
-//! spool, whose files have tests of their own.
+//! An in-memory spool that can be cloned for a snapshot. It mirrors the API of the real spool,
+//! whose file handling is tested separately.
 
 use std::collections::VecDeque;
 
 use tiercel_alert::{Alert, Timestamp};
 use tiercel_proto::{Generation, Lane, Sequence, SpoolId, v1};
 
-/// Limit for the alerts of a batch; small, so that there are many batches.
+/// Small, so that a run has many batches.
 const BATCH_ALERTS_MAX: usize = 12;
 
-/// Identity of a stream, as in the spool of the real agent.
+/// Identifies a stream, as in the real spool.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct StreamId {
     pub(super) spool: SpoolId,
@@ -20,34 +20,34 @@ pub(super) struct StreamId {
 #[derive(Clone, Default)]
 pub(super) struct Spool {
     generation: u32,
-    /// The streams of each lane, oldest first.
+    /// Each lane's streams, oldest first.
     lanes: [VecDeque<Stream>; 3],
 }
 
-/// The alerts of one lane in one run of the agent. Sequences start at 1, indexes at 0.
+/// One lane's alerts from one agent run. Sequence numbers start at 1, and indexes at 0.
 #[derive(Clone)]
 struct Stream {
     id: StreamId,
     alerts: Vec<Alert>,
-    /// Number of alerts that were acked under a previous ID, and are reported as skipped.
+    /// Number of alerts that were acked under a previous ID and are now reported as skipped.
     skipped: usize,
-    /// Number of acked sequences; `sent` includes them.
+    /// Number of acked sequence numbers; `sent` includes them.
     acked: usize,
     sent: usize,
-    /// The index of the alert that was last put into a batch.
+    /// The index of the most recently batched alert.
     last_read: Option<usize>,
 }
 
-/// Consecutive items of one stream.
+/// Consecutive items from one stream.
 pub(super) struct SpoolBatch {
     pub(super) stream: StreamId,
-    /// The sequence after the last item.
+    /// The sequence number after the last item.
     pub(super) end: Sequence,
     pub(super) message: v1::Batch,
 }
 
 impl Spool {
-    /// Begins a run of the agent, with a new spool ID.
+    /// Starts an agent run with a new spool ID.
     pub(super) fn open(&mut self) {
         self.generation += 1;
         let spool = SpoolId::random();
@@ -70,21 +70,20 @@ impl Spool {
     }
 
     pub(super) fn append(&mut self, alert: Alert) {
-        let streams = &mut self.lanes[Lane::of(alert.priority).index()];
+        let streams = &mut self.lanes[Lane::for_priority(alert.priority).index()];
         streams.back_mut().unwrap().alerts.push(alert);
     }
 
-    /// Returns the times of the alerts that wait for an ack.
+    /// Returns the timestamps of all unacked alerts.
     pub(super) fn unacked(&self) -> impl Iterator<Item = Timestamp> {
         self.lanes.iter().flatten().flat_map(Stream::unacked)
     }
 
-    /// Returns the times of the alerts of one stream that wait for an ack.
+    /// Returns the timestamps of one stream's unacked alerts.
     pub(super) fn unacked_in(&self, id: StreamId) -> impl Iterator<Item = Timestamp> {
         self.stream(id).into_iter().flat_map(Stream::unacked)
     }
 
-    /// Returns the first sequence of the stream that is not acked.
     pub(super) fn first_unacked(&self, id: StreamId) -> Sequence {
         sequence_at(self.stream(id).map_or(0, |stream| stream.acked))
     }
@@ -93,7 +92,7 @@ impl Spool {
         self.lanes[lane.index()].iter().any(Stream::has_unsent)
     }
 
-    /// Returns the next items of the lane, those of earlier runs first.
+    /// Returns the lane's next batch, draining earlier runs first.
     pub(super) fn next_batch(&mut self, lane: Lane) -> Option<SpoolBatch> {
         let streams = &mut self.lanes[lane.index()];
         let stream = streams.iter_mut().find(|stream| stream.has_unsent())?;
@@ -125,7 +124,7 @@ impl Spool {
             message: v1::Batch {
                 previous_time_unix_nanos: previous_time.map(|time| time.0),
                 final_sequence: has_ended.then_some(stream.alerts.len() as u64),
-                ..message(stream.id, sequence_at(first), items)
+                ..batch_message(stream.id, sequence_at(first), items)
             },
         })
     }
@@ -139,15 +138,15 @@ impl Spool {
         stream.sent = stream.sent.max(stream.acked);
     }
 
-    /// Continues the lane at the first unacked alert.
+    /// Rewinds the lane to its first unacked alert.
     pub(super) fn rewind(&mut self, lane: Lane) {
         for stream in &mut self.lanes[lane.index()] {
             stream.sent = stream.acked;
         }
     }
 
-    /// Returns whether an ack shows that the cluster has other alerts under the IDs of the stream.
-    /// `time` is that of the cluster's alert with the sequence `through`.
+    /// Returns whether an ack shows that the cluster stored different alerts under this stream's
+    /// IDs. `time` is the timestamp of the cluster's alert at sequence `through`.
     pub(super) fn contradicts(
         &self,
         id: StreamId,
@@ -161,13 +160,13 @@ impl Spool {
 
         match stream.alerts.get(index) {
             // The real spool may have deleted an acked alert.
-            Some(own) => index >= stream.acked && time.is_some_and(|time| time != own.time),
+            Some(local) => index >= stream.acked && time.is_some_and(|time| time != local.time),
             None => true,
         }
     }
 
-    /// Gives the unacked alerts of a stream, and its future ones, a new spool ID. Returns whether
-    /// the stream still had the old one.
+    /// Moves a stream's unacked and future alerts to a new spool ID. Returns `false` if the stream
+    /// was already renamed.
     pub(super) fn rename(&mut self, id: StreamId) -> bool {
         let Some(stream) = self.stream_mut(id) else {
             return false;
@@ -208,8 +207,7 @@ fn sequence_at(index: usize) -> Sequence {
     Sequence::FIRST.plus(index as u64)
 }
 
-/// Returns the message with these items of a stream.
-pub(super) fn message(stream: StreamId, first: Sequence, items: Vec<v1::Item>) -> v1::Batch {
+pub(super) fn batch_message(stream: StreamId, first: Sequence, items: Vec<v1::Item>) -> v1::Batch {
     v1::Batch {
         spool_id: stream.spool.0.to_vec().into(),
         generation: stream.generation.0,

@@ -21,40 +21,40 @@ use tiercel_raft::testing::{
 use tiercel_raft::{SnapshotFile, TypeConfig};
 use tiercel_state::Reply;
 
-/// Longest duration of a write, as on a busy disk.
+/// The maximum write latency, modeling a busy disk.
 const WRITE_MS_MAX: u64 = 12;
 
-/// The log store, with its writer in a task.
+/// The log store, with its writer driven by a task.
 #[derive(Debug, Clone)]
 pub(super) struct DrivenLog {
     pub(super) store: LogStore,
-    waits: Arc<Notify>,
+    wakeup: Arc<Notify>,
 }
 
 impl DrivenLog {
-    /// Opens the log on this disk, and runs its writer until the disk fails.
+    /// Opens the log on `disk` and runs its writer until the disk fails.
     pub(super) fn open(disk: &Disk, run: Run) -> Self {
-        let (store, writer) = LogStore::open_idle(disk.clone(), run.node).unwrap();
-        let waits = Arc::new(Notify::new());
-        tokio::spawn(write(writer, waits.clone(), disk.clone()));
-        Self { store, waits }
+        let (store, writer) = LogStore::open_idle(disk.clone(), run.member_id).unwrap();
+        let wakeup = Arc::new(Notify::new());
+        tokio::spawn(run_writer(writer, wakeup.clone(), disk.clone()));
+        Self { store, wakeup }
     }
 
     /// Performs an operation, and wakes the writer whenever it may have work.
     async fn with_writer<T>(&self, work: impl Future<Output = T>) -> T {
         let mut work = pin!(work);
         poll_fn(|context| {
-            let polled = work.as_mut().poll(context);
-            self.waits.notify_one();
-            polled
+            let result = work.as_mut().poll(context);
+            self.wakeup.notify_one();
+            result
         })
         .await
     }
 }
 
-async fn write(mut writer: Writer, waits: Arc<Notify>, disk: Disk) {
+async fn run_writer(mut writer: Writer, wakeup: Arc<Notify>, disk: Disk) {
     while !disk.is_dead() {
-        waits.notified().await;
+        wakeup.notified().await;
         tokio::time::sleep(up_to(WRITE_MS_MAX)).await;
         writer.catch_up();
     }
@@ -90,9 +90,9 @@ impl RaftLogStorage<TypeConfig> for DrivenLog {
 
     async fn save_vote(&mut self, vote: &Vote) -> Result<(), StorageError> {
         let mut store = self.store.clone();
-        let saved = self.with_writer(store.save_vote(vote)).await;
+        let result = self.with_writer(store.save_vote(vote)).await;
         self.store = store;
-        saved
+        result
     }
 
     async fn read_vote(&mut self) -> Result<Option<Vote>, StorageError> {
@@ -131,7 +131,7 @@ impl RaftLogStorage<TypeConfig> for DrivenLog {
     }
 }
 
-/// The state machine. The invariant checker reads the state after each entry.
+/// Wraps the state machine so that the invariant checker sees the state after each entry.
 pub(super) struct WatchedMachine {
     pub(super) machine: StateMachine,
     pub(super) checker: InvariantChecker,
@@ -158,7 +158,7 @@ impl RaftStateMachine<TypeConfig> for WatchedMachine {
                 EntryPayload::Blank | EntryPayload::Membership(_) => None,
             };
 
-            // The effect of a hostile command is checked once, when the first node applies it.
+            // Check a hostile command's effect only once, on the first member to apply it.
             let is_new = log_id.index > self.checker.applied_index();
             let is_hostile = command.as_ref().is_some_and(hostile::is_hostile);
             let shared = self.machine.shared();
@@ -167,10 +167,10 @@ impl RaftStateMachine<TypeConfig> for WatchedMachine {
             replies.extend(self.machine.apply([entry]).await?);
             if let Some(before) = before {
                 self.checker
-                    .applied_hostile(log_id, before, &shared.read().state);
+                    .check_hostile_entry(log_id, before, &shared.read().state);
             }
             self.checker
-                .applied(self.run, log_id, command, &shared.read().state);
+                .on_apply(self.run, log_id, command, &shared.read().state);
         }
         Ok(replies)
     }
@@ -191,7 +191,7 @@ impl RaftStateMachine<TypeConfig> for WatchedMachine {
         self.machine.install_snapshot(meta, file).await?;
         if let Some(log_id) = meta.last_log_id {
             self.checker
-                .installed(self.run, log_id, &self.machine.shared().read().state);
+                .on_snapshot_install(self.run, log_id, &self.machine.shared().read().state);
         }
         Ok(())
     }

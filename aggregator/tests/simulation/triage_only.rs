@@ -1,6 +1,6 @@
-//! Runs the simulation's alerts, people and notification checks on the state alone, without a
-//! cluster. A seed takes milliseconds, so this reaches rare orders of alerts, silences and failed
-//! attempts.
+//! Runs the simulation's alerts, users and notification checks directly against the state, without
+//! a cluster. A seed takes only milliseconds, so this reaches rare interleavings of alerts,
+//! silences and failed attempts.
 
 use rand::Rng as _;
 use rand::seq::IteratorRandom as _;
@@ -14,19 +14,19 @@ use super::agent::random_alert;
 use super::node::POLICY;
 use super::notification_checker::NotificationChecker;
 use super::{
-    BEGINNING, FIRST, RECEIVER_WITH_THREADS, SEEDS, SEEDS_DEFAULT, VERBOSE, number_from_env,
-    people, route,
+    FIRST_SEED, RECEIVER_WITH_THREADS, SEEDS, SEEDS_DEFAULT, START_TIME, VERBOSE, number_from_env,
+    route, users,
 };
 
-/// This test runs this many times as many seeds as the simulation of the whole cluster.
+/// The seed count multiplier, relative to the full cluster simulation.
 const SEEDS_FACTOR: u64 = 20;
 const STEPS: u64 = 150;
-/// Few, so that silences often match.
+/// Small, so that silences often match.
 const RULES: u64 = 2;
 const RECEIVERS: [&str; 3] = ["pager", "chat", RECEIVER_WITH_THREADS];
 const OWNER: Owner = Owner {
     term: 1,
-    node: 1,
+    member_id: 1,
     run: 1,
 };
 
@@ -77,11 +77,11 @@ impl Triage {
         }));
     }
 
-    fn act(&mut self, step: u64, at: UnixMillis) {
+    fn apply_user_action(&mut self, step: u64, at: UnixMillis) {
         let action = match self.checker.contents().choose(&mut rand::rng()) {
-            Some(Content::Finding(finding)) if rand::random() => people::acknowledge(finding),
-            Some(Content::Finding(finding)) if rand::random() => people::resolve(finding),
-            Some(_) | None => people::silence(at, RULES),
+            Some(Content::Finding(finding)) if rand::random() => users::acknowledge(finding),
+            Some(Content::Finding(finding)) if rand::random() => users::resolve(finding),
+            Some(_) | None => users::silence(at, RULES),
         };
         self.checker.record_action(step, at, action.clone());
         self.apply(Command::UserAction {
@@ -104,8 +104,8 @@ impl Triage {
         });
     }
 
-    /// Ends each claimed delivery attempt. An attempt succeeds with the probability `success_rate`,
-    /// and otherwise can be retried at once.
+    /// Completes every claimed delivery attempt. An attempt succeeds with probability
+    /// `success_rate`, and can otherwise be retried immediately.
     fn complete(&mut self, at: UnixMillis, success_rate: f64) {
         let mut completions = Vec::new();
         for claim in self.state.open_claims() {
@@ -135,23 +135,20 @@ impl Triage {
     }
 }
 
-/// Runs one random sequence of commands, and describes each alert about which a receiver should
-/// have been notified but was not. The commands go straight to one replicated state, without Raft
-/// or a network.
+/// Runs one random command sequence and describes each alert that a receiver should have been
+/// notified about but wasn't.
 fn find_unnotified(seed: u64) -> Vec<String> {
-    tiercel_interpose::simulate(seed, BEGINNING);
+    tiercel_interpose::simulate(seed, START_TIME);
     let parser = Parser::new(route());
     let mut triage = Triage::default();
-    let mut now = UnixMillis(0).plus(BEGINNING);
-    let pause_ms_max = rand::random_range(50..800);
+    let mut now = UnixMillis(0).plus(START_TIME);
+    let interval_ms_max = rand::random_range(50..800);
     let success_rate = rand::random();
 
-    // Most steps admit an alert. The others are actions of users and the claims and completions of
-    // deliveries.
     for step in 0..STEPS {
-        now = now.plus_ms(rand::random_range(0..pause_ms_max));
+        now = now.plus_ms(rand::random_range(0..interval_ms_max));
         match rand::random_range(0..20) {
-            0 => triage.act(step, now),
+            0 => triage.apply_user_action(step, now),
             1..=2 => triage.claim(now),
             3..=4 => triage.complete(now, success_rate),
             _ => triage.admit(&parser, step, now),
@@ -161,8 +158,8 @@ fn find_unnotified(seed: u64) -> Vec<String> {
         }
     }
 
-    // Deliver everything that is left, now without failures. That takes many rounds, because
-    // notifications about the same subject are sent one after another.
+    // Deliver the remaining notifications without failures. This takes many rounds, because
+    // notifications about the same subject are sent sequentially.
     for _ in 0..STEPS {
         now = now.plus_ms(10_000);
         triage.complete(now, 1.0);
@@ -174,10 +171,10 @@ fn find_unnotified(seed: u64) -> Vec<String> {
 }
 
 #[test]
-fn every_alert_is_notified_whatever_the_seed() {
-    let first = number_from_env(FIRST, 1);
+fn no_seed_loses_a_notification() {
+    let first = number_from_env(FIRST_SEED, 1);
     for seed in first..first + SEEDS_FACTOR * number_from_env(SEEDS, SEEDS_DEFAULT) {
-        // Each thread has a generator of random numbers.
+        // The RNG is thread-local, so each seed needs a fresh thread.
         let unnotified = std::thread::spawn(move || find_unnotified(seed))
             .join()
             .unwrap();

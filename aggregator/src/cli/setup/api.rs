@@ -1,4 +1,4 @@
-//! Requests of the set-up to the REST API.
+//! The REST API client used during setup.
 
 use std::path::PathBuf;
 
@@ -39,9 +39,9 @@ impl<'a> Api<'a> {
         })
     }
 
-    /// `path` is below `/api/v1/`.
+    /// `path` is relative to `/api/v1/`.
     pub(super) fn get<T: DeserializeOwned>(&self, path: &str) -> anyhow::Result<T> {
-        self.send(self.client.get(self.client.url_below(path)))
+        self.send(self.client.get(self.client.endpoint_url(path)))
     }
 
     pub(super) fn post<T: DeserializeOwned>(
@@ -49,12 +49,17 @@ impl<'a> Api<'a> {
         path: &str,
         body: &impl Serialize,
     ) -> anyhow::Result<T> {
-        self.send(self.client.post_to(self.client.url_below(path)).json(body))
+        self.send(
+            self.client
+                .post_to(self.client.endpoint_url(path))
+                .json(body),
+        )
     }
 
     fn send<T: DeserializeOwned>(&self, request: RequestBuilder) -> anyhow::Result<T> {
         let exchange = async { read_text(self.client.send(request).await?).await };
-        let text = self.waiter.finish(exchange)??;
-        serde_json::from_str(&text).context("the response is not that of an aggregator")
+        let text = self.waiter.block_on(exchange)??;
+        serde_json::from_str(&text)
+            .context("invalid response; the server does not appear to be an aggregator")
     }
 }

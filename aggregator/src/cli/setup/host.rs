@@ -1,4 +1,4 @@
-//! The files and directories of a member.
+//! Creates a member's files and directories.
 
 use std::fs::{self, OpenOptions, Permissions};
 use std::io::Write as _;
@@ -12,7 +12,7 @@ use nix::fcntl::OFlag;
 use nix::unistd::User;
 use tiercel_aggregator_config::{DEFAULT_DATA_DIR, DEFAULT_PATH};
 use tiercel_certs::{CERTIFICATE_DAYS, Ca, KeyPairFiles, Request, Validity};
-use tiercel_raft::NodeId;
+use tiercel_raft::MemberId;
 use tiercel_tls::{ClientRole, Role};
 
 use super::api::Api;
@@ -20,47 +20,51 @@ use super::service::service_user;
 use super::waiter::Waiter;
 use super::{API_PORT, INGEST_PORT, RAFT_PORT, with_port};
 
-/// Belongs to the service, which renews its own certificate.
-pub(super) const CERTIFICATES: &str = "/etc/tiercel/certs";
+/// Owned by the service user, because the member renews its own certificate.
+pub(super) const CERTS_DIR: &str = "/etc/tiercel/certs";
 
-/// Belongs to root. `tiercelctl` takes its server and its certificate from here by default.
-const ADMIN: &str = "/etc/tiercel/admin";
+/// Owned by root. `tiercelctl` reads its default server and certificate from here.
+const ADMIN_DIR: &str = "/etc/tiercel/admin";
 
-/// For the secrets that operators write themselves. The service can only read them.
-const SECRETS: &str = "/etc/tiercel/secrets";
+/// Holds secrets that operators manage themselves. Read-only for the service.
+const SECRETS_DIR: &str = "/etc/tiercel/secrets";
 
 pub(super) const PUBLIC_MODE: u32 = 0o644;
 pub(super) const PRIVATE_MODE: u32 = 0o600;
 
-/// The name and the addresses of the member on this host.
+/// The member on this host.
 pub(super) struct Member {
-    pub(super) id: NodeId,
+    pub(super) id: MemberId,
     pub(super) name: String,
-    /// The DNS name or the IP address at which others reach this host.
+    /// The DNS name or IP address used to reach this host.
     pub(super) host: String,
 }
 
-/// A host that is being set up. Unless it is [kept](Self::keep), all that was created is removed
-/// again, so that the command can be repeated after an error.
+/// A host that is being set up. Dropping it without calling [`keep`](Self::keep) rolls back the
+/// setup, so that the command can be rerun after an error.
 pub(super) struct NewHost {
     pub(super) user: User,
     is_kept: bool,
 }
 
 impl NewHost {
-    /// Creates the directories. Fails if the host has anything of an earlier member.
+    /// Creates the directories. Fails if a previous member left any files behind.
     pub(super) fn prepare() -> anyhow::Result<Self> {
-        ensure!(nix::unistd::geteuid().is_root(), "this command needs root");
+        ensure!(
+            nix::unistd::geteuid().is_root(),
+            "this command must be run as root"
+        );
         let user = service_user()?.context(
-            "there is no user tiercel; create it with `systemd-sysusers tiercel-aggregator.conf`",
+            "the tiercel user does not exist; create it with `systemd-sysusers \
+             tiercel-aggregator.conf`",
         )?;
 
-        for path in [DEFAULT_PATH, CERTIFICATES, ADMIN, DEFAULT_DATA_DIR] {
-            if Path::new(path).is_file() || content_of(path).next().is_some() {
+        for path in [DEFAULT_PATH, CERTS_DIR, ADMIN_DIR, DEFAULT_DATA_DIR] {
+            if Path::new(path).is_file() || dir_entries(path).next().is_some() {
                 bail!(
-                    "this host is set up already, or was once: {path} exists. To begin again and \
-                     lose its data, stop the service and remove {DEFAULT_PATH}, {CERTIFICATES}, \
-                     {ADMIN} and {DEFAULT_DATA_DIR}"
+                    "this host has already been set up: {path} exists; to discard its data and \
+                     start over, stop the service and remove {DEFAULT_PATH}, {CERTS_DIR}, \
+                     {ADMIN_DIR} and {DEFAULT_DATA_DIR}"
                 );
             }
         }
@@ -72,29 +76,30 @@ impl NewHost {
         for (directory, mode) in [
             ("/etc/tiercel", 0o755),
             ("/var/lib/tiercel", 0o755),
-            (ADMIN, 0o700),
-            (CERTIFICATES, 0o700),
-            (SECRETS, 0o2750),
+            (ADMIN_DIR, 0o700),
+            (CERTS_DIR, 0o700),
+            (SECRETS_DIR, 0o2750),
             (DEFAULT_DATA_DIR, 0o750),
         ] {
             create_directory(directory, mode)?;
         }
-        chown(SECRETS, None, Some(host.user.gid.as_raw()))?;
+        chown(SECRETS_DIR, None, Some(host.user.gid.as_raw()))?;
 
-        // Root writes to these directories, so the user of the service must not put links into them meanwhile.
-        for directory in [CERTIFICATES, DEFAULT_DATA_DIR] {
+        // Keep the service user from planting symlinks in these directories while root writes to
+        // them.
+        for directory in [CERTS_DIR, DEFAULT_DATA_DIR] {
             chown(directory, Some(0), None)?;
         }
         Ok(host)
     }
 
-    /// Issues the certificates of the member and of root, with the CA in [`CERTIFICATES`].
+    /// Issues certificates for the member and for root, using the CA in [`CERTS_DIR`].
     pub(super) fn issue_certificates(&self, member: &Member) -> anyhow::Result<()> {
-        let ca = Ca::load(Path::new(CERTIFICATES))?;
+        let ca = Ca::load(Path::new(CERTS_DIR))?;
         let validity = Validity::days(SystemTime::now(), CERTIFICATE_DAYS);
         let address = member.host.parse::<IpAddr>().ok();
 
-        let own = ca.issue(&Request {
+        let member_cert = ca.issue(&Request {
             role: Role::Aggregator,
             name: member.name.clone(),
             dns_names: Vec::from_iter(address.is_none().then(|| member.host.clone())),
@@ -102,13 +107,13 @@ impl NewHost {
             validity,
         })?;
         write(
-            &certificate("member.pem"),
-            &own.certificate_pem,
+            &cert_path("member.pem"),
+            &member_cert.certificate_pem,
             PUBLIC_MODE,
         )?;
-        write(&certificate("member.key"), &own.key_pem, PRIVATE_MODE)?;
+        write(&cert_path("member.key"), &member_cert.key_pem, PRIVATE_MODE)?;
 
-        // The name tells the audit log on which member root has made a change.
+        // Include the member name, so the audit log shows where root made a change.
         let root = Request {
             role: Role::Client,
             name: format!("root.{}", member.name),
@@ -122,12 +127,12 @@ impl NewHost {
         write(&files.key, &root.key_pem, PRIVATE_MODE)?;
 
         let server = format!("{}\n", member.url());
-        write(&Path::new(ADMIN).join("server"), &server, PUBLIC_MODE)
+        write(&Path::new(ADMIN_DIR).join("server"), &server, PUBLIC_MODE)
     }
 
-    /// Gives the certificates and the data to the user of the service.
-    pub(super) fn hand_over(&self) -> anyhow::Result<()> {
-        for directory in [CERTIFICATES, DEFAULT_DATA_DIR] {
+    /// Makes the service user the owner of the certificates and data.
+    pub(super) fn chown_to_service_user(&self) -> anyhow::Result<()> {
+        for directory in [CERTS_DIR, DEFAULT_DATA_DIR] {
             fs::canonicalize(directory)
                 .and_then(|directory| change_owner(&directory, &self.user))
                 .with_context(|| format!("failed to change the owner of {directory}"))?;
@@ -135,7 +140,7 @@ impl NewHost {
         Ok(())
     }
 
-    /// Writes `aggregator.yaml`, without which the service does not start.
+    /// Commits the setup by writing `aggregator.yaml`, which the service needs in order to start.
     pub(super) fn keep(mut self, member: &Member) -> anyhow::Result<()> {
         write(Path::new(DEFAULT_PATH), &member.config(), PUBLIC_MODE)?;
         self.is_kept = true;
@@ -148,12 +153,12 @@ impl Drop for NewHost {
         if self.is_kept {
             return;
         }
-        // Only the contents are removed, because the directories may be mounts or links. They were
-        // empty before the set-up. If a file remains, the next set-up fails and names its
+        // Remove only the contents, because the directories may be mount points or symlinks. They
+        // were empty before setup. If a file can't be removed, the next setup fails and reports its
         // directory.
-        for entry in [CERTIFICATES, ADMIN, DEFAULT_DATA_DIR]
+        for entry in [CERTS_DIR, ADMIN_DIR, DEFAULT_DATA_DIR]
             .into_iter()
-            .flat_map(content_of)
+            .flat_map(dir_entries)
         {
             drop(fs::remove_file(&entry).or_else(|_| fs::remove_dir_all(&entry)));
         }
@@ -166,62 +171,63 @@ impl Member {
         format!("https://{}", with_port(&self.host, API_PORT))
     }
 
-    /// Returns the text of `aggregator.yaml`. It ends within the section `cluster`.
+    /// Returns the contents of `aggregator.yaml`. The `cluster` section is last, so callers can
+    /// append to it.
     pub(super) fn config(&self) -> String {
         let id = self.id;
         let raft = with_port(&self.host, RAFT_PORT);
         let ingest = with_port(&self.host, INGEST_PORT);
         format!(
-            r#"# The settings of this member. More keys: /usr/share/doc/tiercel-aggregator/examples/aggregator.yaml
+            r#"# Settings for this member. For more options, see /usr/share/doc/tiercel-aggregator/examples/aggregator.yaml
 # The cluster stores the routes and receivers: see `tiercelctl config show`.
 member: {{id: {id}}}
 listen: {{ingest: "[::]:{INGEST_PORT}", raft: "[::]:{RAFT_PORT}", api: "[::]:{API_PORT}"}}
 tls:
-  ca_file: {CERTIFICATES}/ca.pem
-  ca_key_file: {CERTIFICATES}/ca.key
-  cert_file: {CERTIFICATES}/member.pem
-  key_file: {CERTIFICATES}/member.key
+  ca_file: {CERTS_DIR}/ca.pem
+  ca_key_file: {CERTS_DIR}/ca.key
+  cert_file: {CERTS_DIR}/member.pem
+  key_file: {CERTS_DIR}/member.key
 agent_ca:
-  cert_file: {CERTIFICATES}/agent-ca.pem
-  key_file: {CERTIFICATES}/agent-ca.key
+  cert_file: {CERTS_DIR}/agent-ca.pem
+  key_file: {CERTS_DIR}/agent-ca.key
 cluster:
-  # The cluster knows all its members. `restore` and `recover` take the addresses of this one from here.
+  # The cluster stores the full member list. `restore` and `recover` read this member's addresses from here.
   members: [{{id: {id}, raft: "{raft}", ingest: "{ingest}"}}]
 "#
         )
     }
 }
 
-/// Returns a client for the member on this host, with the certificate of root.
+/// Returns a client for the local member that authenticates with root's certificate.
 pub(super) fn local_api(waiter: &Waiter) -> anyhow::Result<Api<'_>> {
     let server = with_port("127.0.0.1", API_PORT);
-    Api::new(waiter, &server, certificate("ca.pem"), Some(admin_files()))
+    Api::new(waiter, &server, cert_path("ca.pem"), Some(admin_files()))
 }
 
-/// Returns the path of a file in [`CERTIFICATES`].
-pub(super) fn certificate(name: &str) -> PathBuf {
-    Path::new(CERTIFICATES).join(name)
+/// Returns the path of a file in [`CERTS_DIR`].
+pub(super) fn cert_path(name: &str) -> PathBuf {
+    Path::new(CERTS_DIR).join(name)
 }
 
 fn admin_files() -> KeyPairFiles {
     KeyPairFiles {
-        certificate: Path::new(ADMIN).join("client.pem"),
-        key: Path::new(ADMIN).join("client.key"),
+        certificate: Path::new(ADMIN_DIR).join("client.pem"),
+        key: Path::new(ADMIN_DIR).join("client.key"),
     }
 }
 
-/// Writes a file with exactly this mode, whatever the umask is.
+/// Writes a file with exactly this mode, regardless of the umask.
 pub(super) fn write(path: &Path, text: &str, mode: u32) -> anyhow::Result<()> {
     let mut options = OpenOptions::new();
     options.write(true).create(true).truncate(true).mode(mode);
     options.custom_flags(OFlag::O_NOFOLLOW.bits());
 
-    let written = options.open(path).and_then(|mut file| {
+    let result = options.open(path).and_then(|mut file| {
         file.set_permissions(Permissions::from_mode(mode))?;
         file.write_all(text.as_bytes())?;
         file.sync_all()
     });
-    written.with_context(|| format!("failed to write {}", path.display()))
+    result.with_context(|| format!("failed to write {}", path.display()))
 }
 
 /// Creates a directory with this mode. An existing directory keeps its mode.
@@ -234,8 +240,8 @@ fn create_directory(path: &str, mode: u32) -> anyhow::Result<()> {
         .with_context(|| format!("failed to create {path}"))
 }
 
-/// Returns the entries of a directory, except `lost+found`, which even a new volume has.
-fn content_of<P: AsRef<Path>>(directory: P) -> impl Iterator<Item = PathBuf> + use<P> {
+/// Lists a directory, skipping `lost+found`, which exists even on a new volume.
+fn dir_entries<P: AsRef<Path>>(directory: P) -> impl Iterator<Item = PathBuf> + use<P> {
     let entries = fs::read_dir(directory).into_iter().flatten().flatten();
     entries
         .filter(|entry| entry.file_name() != "lost+found")
@@ -244,7 +250,7 @@ fn content_of<P: AsRef<Path>>(directory: P) -> impl Iterator<Item = PathBuf> + u
 
 fn change_owner(path: &Path, user: &User) -> std::io::Result<()> {
     if fs::symlink_metadata(path)?.is_dir() {
-        for entry in content_of(path) {
+        for entry in dir_entries(path) {
             change_owner(&entry, user)?;
         }
     }

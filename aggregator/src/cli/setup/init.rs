@@ -1,4 +1,4 @@
-//! `init`: founds a cluster with this host as its first member.
+//! `init`: bootstraps a cluster with this host as its first member.
 
 use std::io::Read as _;
 use std::net::{IpAddr, ToSocketAddrs as _, UdpSocket};
@@ -12,32 +12,32 @@ use anyhow::{Context as _, bail, ensure};
 use clap::Args;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::{Pid, User};
-use tiercel_aggregator::app::FIRST_NODE;
+use tiercel_aggregator::app::FIRST_MEMBER_ID;
 use tiercel_aggregator_config::DEFAULT_DATA_DIR;
 use tiercel_certs::{CA_DAYS, Ca, DEFAULT_TRUST_DOMAIN, Validity};
 use tiercel_rest as rest;
 
 use super::api::Api;
-use super::host::{CERTIFICATES, Member, NewHost, PUBLIC_MODE, local_api, write};
+use super::host::{CERTS_DIR, Member, NewHost, PUBLIC_MODE, local_api, write};
 use super::waiter::Waiter;
 use super::{API_PORT, service, with_port};
 
 const START_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// How many hosts can join with the printed command.
-const AGENTS_MAX: NonZeroU32 = NonZeroU32::new(100).expect("it is not zero");
+const AGENTS_MAX: NonZeroU32 = NonZeroU32::new(100).expect("100 is nonzero");
 
 #[derive(Debug, Args)]
 pub(in crate::cli) struct InitArguments {
-    /// DNS name or IP address at which agents, browsers and other members reach this host. Default:
-    /// the IP address of its default route
+    /// DNS name or IP address that agents, browsers and other members use to reach this host.
+    /// Defaults to the host's IP address on its default route
     #[arg(long, value_name = "HOST")]
     address: Option<String>,
 }
 
-/// The secrets with which the first person and the first agents get in.
+/// The secrets that let the first user sign in and the first agents enroll.
 struct Invitations {
-    /// A path below the URL of the web UI.
+    /// A path relative to the web UI's URL.
     link: String,
     agent_token: rest::Secret,
 }
@@ -45,59 +45,63 @@ struct Invitations {
 pub(in crate::cli) fn init(arguments: &InitArguments) -> anyhow::Result<()> {
     let host = match &arguments.address {
         Some(address) => check_address(address)?,
-        None => address_of_default_route()?.to_string(),
+        None => default_route_address()?.to_string(),
     };
     let member = Member {
-        id: FIRST_NODE,
+        id: FIRST_MEMBER_ID,
         name: host.replace(':', "-"),
         host,
     };
 
     let waiter = Waiter::new()?;
     let new_host = NewHost::prepare()?;
-    create_authorities()?;
+    create_cas()?;
     new_host.issue_certificates(&member)?;
 
     let api = local_api(&waiter)?;
-    let invitations = found_cluster(&member, &new_host, &api, &waiter)?;
+    let invitations = bootstrap_cluster(&member, &new_host, &api, &waiter)?;
     new_host.keep(&member)?;
 
     if service::start()? {
         waiter
             .until("the service is ready", START_TIMEOUT, || Ok(is_ready(&api)))
-            .context("this host is set up, but see `journalctl --unit tiercel-aggregator`")?;
+            .context(
+                "this host is set up, but the service is not ready; see `journalctl --unit \
+                 tiercel-aggregator`",
+            )?;
     }
     print_next_steps(&member, &invitations);
     Ok(())
 }
 
 fn check_address(address: &str) -> anyhow::Result<String> {
-    let mut found = (address, API_PORT).to_socket_addrs().with_context(|| {
+    let mut resolved = (address, API_PORT).to_socket_addrs().with_context(|| {
         format!(
-            "failed to resolve `{address}`; --address needs a name or an IP address without a port"
+            "failed to resolve `{address}`; --address must be a hostname or IP address without a \
+             port"
         )
     })?;
     ensure!(
-        !found.any(|found| found.ip().is_unspecified()),
-        "others cannot reach this host at {address}"
+        !resolved.any(|candidate| candidate.ip().is_unspecified()),
+        "other hosts cannot reach this host at {address}"
     );
     Ok(address.to_owned())
 }
 
-/// Returns the IPv4 address that this host uses for its default route. Connecting a UDP socket
-/// selects that route, and sends nothing.
-fn address_of_default_route() -> anyhow::Result<IpAddr> {
+/// Returns the source IPv4 address for the default route. Connecting a UDP socket selects the route
+/// without sending anything.
+fn default_route_address() -> anyhow::Result<IpAddr> {
     const ANY_REMOTE: &str = "192.0.2.1:9";
 
     let socket = UdpSocket::bind("0.0.0.0:0")?;
     socket
         .connect(ANY_REMOTE)
-        .context("this host has no default route for IPv4; set --address")?;
+        .context("this host has no default IPv4 route; set --address")?;
     Ok(socket.local_addr()?.ip())
 }
 
-fn create_authorities() -> anyhow::Result<()> {
-    let directory = Path::new(CERTIFICATES);
+fn create_cas() -> anyhow::Result<()> {
+    let directory = Path::new(CERTS_DIR);
     let validity = Validity::days(SystemTime::now(), CA_DAYS);
 
     let ca = Ca::create(DEFAULT_TRUST_DOMAIN, validity)?;
@@ -106,8 +110,8 @@ fn create_authorities() -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Runs the member once with `cluster.bootstrap`, and with the first shared configuration.
-fn found_cluster(
+/// Runs the member once with `cluster.bootstrap` and the initial shared configuration.
+fn bootstrap_cluster(
     member: &Member,
     host: &NewHost,
     api: &Api<'_>,
@@ -124,20 +128,21 @@ receivers: [{{name: log, stdout: {{}}}}]
         member.url()
     );
     write(&file, &text, PUBLIC_MODE)?;
-    host.hand_over()?;
+    host.chown_to_service_user()?;
 
-    let mut founder = Founder::start(&file, &host.user)?;
+    let mut process = BootstrapProcess::start(&file, &host.user)?;
     let invitations = waiter.until("the cluster has formed", START_TIMEOUT, || {
-        founder.check_running()?;
+        process.check_running()?;
         Ok(invite(api))
     })?;
 
-    drop(founder);
+    drop(process);
     std::fs::remove_file(&file)?;
     Ok(invitations)
 }
 
-/// Fails until the cluster has its first configuration and its first user.
+/// Creates the admin's password link and an agent join token. Fails until the cluster has its first
+/// configuration and its first user.
 fn invite(api: &Api<'_>) -> anyhow::Result<Invitations> {
     api.get::<rest::Config>("config")?;
 
@@ -159,7 +164,10 @@ fn invite(api: &Api<'_>) -> anyhow::Result<Invitations> {
 /// Succeeds when `tiercelctl` can change the shared configuration.
 fn is_ready(api: &Api<'_>) -> anyhow::Result<()> {
     let config: rest::Config = api.get("config")?;
-    ensure!(!config.from_files, "it has not reported its file yet");
+    ensure!(
+        !config.from_files,
+        "the member has not reported its configuration file yet"
+    );
     Ok(())
 }
 
@@ -171,25 +179,25 @@ fn print_next_steps(member: &Member, invitations: &Invitations) {
         "
 The cluster has one member, {name}.
 
-Open this link within a day to set the password of the user admin:
+Open this link within 24 hours to set the admin user's password:
 
   {url}/{link}
 
-Run this as root on up to {AGENTS_MAX} hosts within a day:
+To enroll agents, run this as root on up to {AGENTS_MAX} hosts within 24 hours:
 
   {join}
 
-Nobody is notified yet. For Slack, run this here and paste the URL of a webhook:
+Notifications aren't set up yet. To add Slack, run this on this host and paste a webhook URL:
 
   tiercelctl receiver add chat slack --secret url",
         name = member.name
     );
 }
 
-/// The process that founds the cluster. It is stopped when this value is dropped.
-struct Founder(Child);
+/// The child process that bootstraps the cluster. Terminated on drop.
+struct BootstrapProcess(Child);
 
-impl Founder {
+impl BootstrapProcess {
     fn start(config_file: &Path, user: &User) -> anyhow::Result<Self> {
         let child = Command::new(std::env::current_exe()?)
             .args(["run", "--log-level", "off", "--config"])
@@ -205,7 +213,7 @@ impl Founder {
         Ok(Self(child.context("failed to start the aggregator")?))
     }
 
-    /// Fails with the error of the process if it has ended.
+    /// Fails with the process's error message if it has exited.
     fn check_running(&mut self) -> anyhow::Result<()> {
         if self.0.try_wait()?.is_none() {
             return Ok(());
@@ -219,9 +227,9 @@ impl Founder {
     }
 }
 
-impl Drop for Founder {
+impl Drop for BootstrapProcess {
     fn drop(&mut self) {
-        // The PID of a process that was reaped may belong to another one by now.
+        // Don't signal a reaped process, since its PID may have been reused.
         if let Ok(None) = self.0.try_wait() {
             kill(Pid::from_raw(self.0.id().cast_signed()), Signal::SIGTERM).ok();
             drop(self.0.wait());

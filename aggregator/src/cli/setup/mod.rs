@@ -1,9 +1,9 @@
-//! `init` and `join --server`: make a host with nothing but the package a member.
+//! `init` and `join --server`, which turn a fresh package install into a cluster member.
 //!
-//! Both commands write the same files (`host.rs`), and start the service (`service.rs`). `init`
-//! creates the keys of the CAs, while `join` gets them from a member. The resulting `aggregator.yaml`
-//! has no shared sections, so routes and receivers are changed with `tiercelctl`. It does not have
-//! `cluster.bootstrap` either, so a member that loses its disk cannot found a second cluster.
+//! Both commands write the same files (`host.rs`) and start the service (`service.rs`). `init`
+//! generates the CA keys, while `join` fetches them from a member. The resulting `aggregator.yaml`
+//! has no shared sections, so routes and receivers are managed with `tiercelctl`. It also omits
+//! `cluster.bootstrap`, so a member that loses its disk can't bootstrap a second cluster.
 
 mod api;
 mod host;
@@ -16,7 +16,7 @@ pub(super) use init::{InitArguments, init};
 pub(super) use join::join;
 pub(super) use service::become_service_user;
 
-/// The default ports, on which every member that was set up by these commands listens.
+/// Members set up by these commands always use the default ports.
 const API_PORT: u16 = 2802;
 const INGEST_PORT: u16 = 5050;
 const RAFT_PORT: u16 = 5051;

@@ -1,4 +1,4 @@
-//! The service of the aggregator, and its user.
+//! The aggregator's systemd service and service user.
 
 use std::path::Path;
 use std::process::Command;
@@ -6,16 +6,16 @@ use std::process::Command;
 use anyhow::{Context as _, ensure};
 use nix::unistd::{User, geteuid, initgroups, setgid, setuid};
 
-/// This directory exists if the machine was started by systemd (`sd_booted(3)`).
-const SYSTEMD: &str = "/run/systemd/system";
+/// This directory exists if the machine was booted with systemd (`sd_booted(3)`).
+const SYSTEMD_RUNTIME_DIR: &str = "/run/systemd/system";
 
-/// Returns the user that the unit names, if it exists.
+/// Returns the user that the unit runs as, if it exists.
 pub(super) fn service_user() -> anyhow::Result<Option<User>> {
-    User::from_name("tiercel").context("failed to look up the user tiercel")
+    User::from_name("tiercel").context("failed to look up the tiercel user")
 }
 
-/// Lets a process of root continue as the user of the service, so that it can read no more than
-/// the service can. Returns whether it has done so.
+/// If running as root, drops privileges to the service user, so that the process can read only what
+/// the service can. Returns whether it switched users.
 pub(in crate::cli) fn become_service_user() -> anyhow::Result<bool> {
     let Some(user) = service_user()?.filter(|_| geteuid().is_root()) else {
         return Ok(false);
@@ -24,14 +24,14 @@ pub(in crate::cli) fn become_service_user() -> anyhow::Result<bool> {
     initgroups(c"tiercel", user.gid)
         .and_then(|()| setgid(user.gid))
         .and_then(|()| setuid(user.uid))
-        .context("failed to become the user tiercel")?;
+        .context("failed to switch to the tiercel user")?;
     Ok(true)
 }
 
-/// Starts the service, now and at each boot. Returns false if the machine has no systemd.
+/// Enables and starts the service. Returns false if systemd isn't running.
 pub(super) fn start() -> anyhow::Result<bool> {
-    if !Path::new(SYSTEMD).exists() {
-        eprintln!("There is no systemd. Start `tiercel-aggregator run` as the user tiercel.");
+    if !Path::new(SYSTEMD_RUNTIME_DIR).exists() {
+        eprintln!("systemd is not running. Start `tiercel-aggregator run` as the tiercel user.");
         return Ok(false);
     }
 

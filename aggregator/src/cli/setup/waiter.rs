@@ -1,5 +1,5 @@
-//! Lets the set-up wait for something, and says what it waits for. Ctrl-C ends a wait with an error
-//! instead of ending the process, so that an incomplete set-up can still remove its keys.
+//! Interruptible waits with progress messages. Ctrl-C makes a wait fail instead of killing the
+//! process, so that an incomplete setup can still remove its keys.
 
 use std::time::{Duration, Instant};
 
@@ -17,7 +17,8 @@ pub(super) struct Waiter {
 }
 
 impl Waiter {
-    /// From now on, SIGINT, SIGTERM and SIGHUP end the present or the next wait instead of the process.
+    /// Installs signal handlers, so that SIGINT, SIGTERM and SIGHUP interrupt the current or next
+    /// wait instead of killing the process.
     pub(super) fn new() -> anyhow::Result<Self> {
         let runtime = runtime("setup", 1)?;
         let interrupted = CancellationToken::new();
@@ -41,8 +42,8 @@ impl Waiter {
         })
     }
 
-    /// Runs a future to its end.
-    pub(super) fn finish<T>(&self, future: impl Future<Output = T>) -> anyhow::Result<T> {
+    /// Runs a future to completion, unless interrupted.
+    pub(super) fn block_on<T>(&self, future: impl Future<Output = T>) -> anyhow::Result<T> {
         match self
             .runtime
             .block_on(self.interrupted.run_until_cancelled(future))
@@ -52,8 +53,8 @@ impl Waiter {
         }
     }
 
-    /// Repeats `attempt` until it succeeds. `Ok(Err(_))` is a failure that may pass, while `Err(_)`
-    /// ends the wait.
+    /// Retries `attempt` until it succeeds. `Ok(Err(_))` is a transient failure, and `Err(_)` is
+    /// fatal.
     pub(super) fn until<T>(
         &self,
         goal: &str,
@@ -67,9 +68,9 @@ impl Waiter {
             match attempt()? {
                 Ok(result) => return Ok(result),
                 Err(error) if Instant::now() >= deadline => {
-                    bail!("gave up after {} s: {error:#}", timeout.as_secs());
+                    bail!("timed out after {}s: {error:#}", timeout.as_secs());
                 }
-                Err(_) => self.finish(async { tokio::time::sleep(RETRY_INTERVAL).await })?,
+                Err(_) => self.block_on(async { tokio::time::sleep(RETRY_INTERVAL).await })?,
             }
         }
     }

@@ -1,4 +1,5 @@
-//! Nodes in one process, each with its own threads, data folder, certificates and sockets.
+//! A harness that runs several members in one process, each with its own threads, data directory,
+//! certificates and sockets.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::TcpListener;
@@ -19,7 +20,7 @@ use tiercel_history::{History, Retention};
 use tiercel_notify::Receivers;
 use tiercel_ports::free_address;
 use tiercel_raft::{
-    Cluster, ClusterConfig, Leadership, Losses, Member, NodeId, Operation, RestoreError,
+    Cluster, ClusterConfig, Leadership, Losses, Member, MemberId, Operation, RestoreError,
     RestoreOptions, RestoreSummary, SnapshotTriggers,
 };
 use tiercel_state::{AlertSink, Author, AuthorKind, Policy, Record, Route, State};
@@ -29,8 +30,8 @@ use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 use tokio::runtime::{Builder, Runtime};
 use tokio_util::sync::CancellationToken;
 
-/// Limit for every wait; long, because the machine may be busy.
-const TIMEOUT_MAX: Duration = Duration::from_secs(40);
+/// The timeout for every wait. It is generous because the machine may be busy.
+const WAIT_TIMEOUT: Duration = Duration::from_secs(40);
 
 /// Rate limits that no test reaches.
 pub(crate) const NO_LIMITS: Policy = Policy {
@@ -45,38 +46,38 @@ pub(crate) fn ada() -> Author {
     Author::new(AuthorKind::Certificate, "ada")
 }
 
-/// Certificates, addresses and data folders of a cluster, and its running nodes.
-pub(crate) struct Bench {
-    folder: TempDir,
-    members: BTreeMap<NodeId, Member>,
-    /// Nodes that joined with a join token.
-    joined: BTreeSet<NodeId>,
+/// A test cluster's certificates, addresses, data directories and running members.
+pub(crate) struct Harness {
+    dir: TempDir,
+    members: BTreeMap<MemberId, Member>,
+    /// Members that were added with a join token.
+    joined: BTreeSet<MemberId>,
     triggers: SnapshotTriggers,
-    /// Shortest and longest election timeout.
+    /// Minimum and maximum election timeout.
     pub(crate) election_timeout: Range<Duration>,
     pub(crate) heartbeat: Duration,
-    /// Added to each request between members.
+    /// Simulated round-trip time between members.
     pub(crate) round_trip: Duration,
     /// Time without a heartbeat after which an agent is offline.
     pub(crate) offline_after: Duration,
-    /// Whether nodes have a history. Those with an archive always have one.
+    /// Whether history is enabled. It's always enabled for members with an archive.
     pub(crate) has_history: bool,
-    nodes: BTreeMap<NodeId, Node>,
+    running: BTreeMap<MemberId, RunningMember>,
 }
 
-/// One running node.
-pub(crate) struct Node {
+/// A running member.
+pub(crate) struct RunningMember {
     pub(crate) cluster: Cluster,
     pub(crate) dispatch: Dispatch,
     credentials: Credentials,
     pub(crate) submitter: AlertSubmitter,
     pub(crate) history: Option<Arc<History>>,
     stop: CancellationToken,
-    /// `None` after the node has stopped.
+    /// `None` once the member has stopped.
     runtime: Option<Runtime>,
 }
 
-impl Drop for Node {
+impl Drop for RunningMember {
     fn drop(&mut self) {
         self.stop.cancel();
         self.runtime
@@ -87,116 +88,122 @@ impl Drop for Node {
 }
 
 /// An [`AlertSink`] that discards all records.
-struct NoSink;
+struct NullSink;
 
-impl AlertSink for NoSink {
+impl AlertSink for NullSink {
     fn record(&self, _: u64, _: Vec<Record>) {}
 }
 
-impl Bench {
-    /// Prepares a cluster with this number of nodes, without starting them.
-    pub(crate) fn new(nodes: u64) -> Self {
-        let folder = tempfile::tempdir().unwrap();
+impl Harness {
+    /// Prepares a cluster of `size` members without starting them.
+    pub(crate) fn new(size: u64) -> Self {
+        let dir = tempfile::tempdir().unwrap();
         let authority =
             Ca::create(DEFAULT_TRUST_DOMAIN, Validity::days(SystemTime::now(), 2)).unwrap();
-        authority.save(folder.path()).unwrap();
-        let members = (1..=nodes).map(|id| (id, new_member())).collect();
+        authority.save(dir.path()).unwrap();
+        let members = (1..=size).map(|id| (id, new_member())).collect();
         let triggers = SnapshotTriggers::default();
         Self {
-            folder,
+            dir,
             members,
             joined: BTreeSet::new(),
             triggers,
-            // The timeouts are long, because a vote must be written to two disks within `min - max
-            // / 2`, even on a busy machine.
+            // The timeouts are long so that even a busy machine can write a vote to two disks in
+            // time. The deadline is the minimum election timeout minus half the maximum.
             election_timeout: Duration::from_millis(2200)..Duration::from_millis(3000),
             heartbeat: Duration::from_millis(150),
             round_trip: Duration::ZERO,
             offline_after: Duration::from_secs(60),
             has_history: false,
-            nodes: BTreeMap::new(),
+            running: BTreeMap::new(),
         }
     }
 
-    /// Sets the limits at which nodes write snapshots and purge their logs.
+    /// Sets the thresholds at which members take snapshots and purge their logs.
     pub(crate) fn with_triggers(mut self, triggers: SnapshotTriggers) -> Self {
         self.triggers = triggers;
         self
     }
 
-    /// Starts all nodes, and waits until they have a leader and the cluster has an ID.
+    /// Starts all members and waits until the cluster has a leader and an ID.
     pub(crate) async fn start_all(&mut self) {
         for id in self.ids() {
             self.start(id).await;
         }
         self.settle().await;
         // A cluster that stops before it has an ID cannot be identified later.
-        let has_name = |node: &Node| node.cluster.read(State::cluster_id).is_some();
-        wait_until("all to know the name of the cluster", || {
-            self.nodes.values().all(has_name).then_some(())
+        let has_cluster_id =
+            |member: &RunningMember| member.cluster.read(State::cluster_id).is_some();
+        wait_until("all members to have the cluster ID", || {
+            self.running.values().all(has_cluster_id).then_some(())
         })
         .await;
     }
 
-    /// Waits until all running nodes agree on the leader, and returns it.
-    pub(crate) async fn settle(&self) -> NodeId {
+    /// Waits until all running members agree on the leader, and returns its ID.
+    pub(crate) async fn settle(&self) -> MemberId {
         let leader = self.leader().await;
-        let knows = |(id, node): (&NodeId, &Node)| match node.leadership() {
-            Leadership::Here { .. } => *id == leader,
-            Leadership::Elsewhere { node, .. } => node == leader,
-            Leadership::Nowhere => false,
+        let agrees = |(id, running): (&MemberId, &RunningMember)| match running.leadership() {
+            Leadership::Local { .. } => *id == leader,
+            Leadership::Remote { member_id, .. } => member_id == leader,
+            Leadership::Unknown => false,
         };
-        wait_until("all to know the leader", || {
-            self.nodes.iter().all(knows).then_some(leader)
+        wait_until("all members to agree on the leader", || {
+            self.running.iter().all(agrees).then_some(leader)
         })
         .await
     }
 
-    /// Starts a node on its data folder.
-    pub(crate) async fn start(&mut self, id: NodeId) {
+    /// Starts a member from its data directory.
+    pub(crate) async fn start(&mut self, id: MemberId) {
         self.start_with(id, Receivers::default()).await;
     }
 
-    /// Starts a node with these receivers.
-    pub(crate) async fn start_with(&mut self, id: NodeId, receivers: Receivers) {
+    /// Starts a member with the given receivers.
+    pub(crate) async fn start_with(&mut self, id: MemberId, receivers: Receivers) {
         let config = SharedConfig {
             policy: NO_LIMITS,
             agents_offline_after: self.offline_after,
             receivers,
             ..Route::root("hook".into(), Vec::new()).into()
         };
-        self.start_node(id, config.into()).await;
+        self.start_member(id, config.into()).await;
     }
 
-    /// Starts a node with a configuration file, whose changes it submits to the cluster.
-    pub(crate) async fn start_with_file(&mut self, id: NodeId) {
+    /// Starts a member that syncs its configuration file with the cluster.
+    pub(crate) async fn start_with_file(&mut self, id: MemberId) {
         let file = self.config_file(id);
         let config = Config::load(&file).unwrap();
-        self.start_node(id, CurrentConfig::new(config.shared.clone()))
+        self.start_member(id, CurrentConfig::new(config.shared.clone()))
             .await;
-        let node = self.node(id);
-        let _entered = node.runtime.as_ref().unwrap().enter();
-        sync::start(&node.cluster, node.config(), &config, &file, &node.stop).unwrap();
+        let member = self.member(id);
+        let _entered = member.runtime.as_ref().unwrap().enter();
+        sync::start(
+            &member.cluster,
+            member.config(),
+            &config,
+            &file,
+            &member.stop,
+        )
+        .unwrap();
     }
 
-    pub(crate) fn config_file(&self, id: NodeId) -> PathBuf {
-        self.folder.path().join(format!("aggregator-{id}.yaml"))
+    pub(crate) fn config_file(&self, id: MemberId) -> PathBuf {
+        self.dir.path().join(format!("aggregator-{id}.yaml"))
     }
 
-    /// Starts a member with all its services, on a runtime of its own so that a test can kill it.
-    async fn start_node(&mut self, id: NodeId, current: CurrentConfig) {
+    /// Starts a member and all its services on a dedicated runtime, so that a test can kill it.
+    async fn start_member(&mut self, id: MemberId, current: CurrentConfig) {
         self.wait_for_history_release(id).await;
 
-        // A node has a history if the test asks for one, or if an archive needs it. The history is
-        // the sink that gets each accepted alert.
         let has_archive = current.get().receivers.archives().next().is_some();
         let history = (self.has_history || has_archive).then(|| {
-            std::fs::create_dir_all(self.data(id)).unwrap();
-            Arc::new(History::open(&self.data(id), Retention::default()).unwrap())
+            std::fs::create_dir_all(self.data_dir(id)).unwrap();
+            Arc::new(History::open(&self.data_dir(id), Retention::default()).unwrap())
         });
         let sink: Arc<dyn AlertSink> = history
             .clone()
-            .map_or_else(|| Arc::new(NoSink) as _, |history| history as _);
+            .map_or_else(|| Arc::new(NullSink) as _, |history| history as _);
 
         let runtime = Builder::new_multi_thread()
             .worker_threads(2)
@@ -207,13 +214,13 @@ impl Bench {
         let config = self.config(id);
         let cluster = {
             let credentials = credentials.clone();
-            // The data folder of a stopped node is locked until its last actor has ended.
+            // A stopped member's data directory remains locked until its last actor exits.
             runtime.spawn(async move {
-                let since = Instant::now();
+                let started = Instant::now();
                 loop {
                     match Cluster::start(&config, &credentials, sink.clone()).await {
                         Ok(cluster) => return cluster,
-                        Err(error) => assert!(since.elapsed() < TIMEOUT_MAX, "{error:?}"),
+                        Err(error) => assert!(started.elapsed() < WAIT_TIMEOUT, "{error:?}"),
                     }
                     tokio::time::sleep(Duration::from_millis(50)).await;
                 }
@@ -221,8 +228,8 @@ impl Bench {
         };
         let cluster = cluster.await.unwrap();
 
-        // Serve the other members and the agents. Ingest gets no history (`None`), so it never
-        // defers alerts because the history is behind.
+        // Serve peers and agents. Ingest isn't given the history, so a lagging history never defers
+        // alerts.
         let submitter = ingest::start(cluster.clone(), Parser::new(current.clone()), None);
         let stop = CancellationToken::new();
         {
@@ -235,11 +242,11 @@ impl Bench {
                         .unwrap(),
                     &credentials,
                     Arc::new(submitter.clone()),
-                    // Responds to members that request alerts from the history of this node.
+                    // Handles history requests from peers.
                     {
                         let history = history.as_ref().map(Arc::downgrade).unwrap_or_default();
                         Arc::new(move |request| {
-                            let history = history.upgrade().ok_or("it has no history")?;
+                            let history = history.upgrade().ok_or("history is disabled")?;
                             Ok(history.respond(request)?)
                         })
                     },
@@ -248,8 +255,8 @@ impl Bench {
                 )
                 .unwrap();
 
-            // The CA of the test also issues the certificates of agents that join or renew.
-            let [certificate, key] = ["ca.pem", "ca.key"].map(|name| self.folder.path().join(name));
+            // The test CA also issues certificates to agents that enroll or renew.
+            let [certificate, key] = ["ca.pem", "ca.key"].map(|name| self.dir.path().join(name));
             let files = KeyPairFiles {
                 certificate: certificate.clone(),
                 key,
@@ -265,14 +272,14 @@ impl Bench {
                 DEFAULT_TRUST_DOMAIN,
             )));
 
-            // A node without a history finds no alert of an earlier run.
-            let searched = history.clone().unwrap_or_else(|| {
-                let empty = tempfile::tempdir_in(self.folder.path()).unwrap().keep();
+            // Without a history, lookups of alerts from an agent's previous run find nothing.
+            let lookup_history = history.clone().unwrap_or_else(|| {
+                let empty = tempfile::tempdir_in(self.dir.path()).unwrap().keep();
                 Arc::new(History::open_idle(&empty, Default::default()).unwrap().0)
             });
             ingest::serve(
                 submitter.clone(),
-                searched.replica(tiercel_aggregator::history::Peers(cluster.clone())),
+                lookup_history.replica(tiercel_aggregator::history::Peers(cluster.clone())),
                 listener(&member.ingest).into_std().unwrap(),
                 &credentials,
                 ca.clone(),
@@ -293,14 +300,18 @@ impl Bench {
                 check_interval,
                 stop.clone(),
             );
-            tiercel_aggregator::history::keep_activity(cluster.clone(), history, stop.clone());
+            tiercel_aggregator::history::start_activity_repair(
+                cluster.clone(),
+                history,
+                stop.clone(),
+            );
             archives::start(cluster.clone(), replica, current.clone());
         }
 
         let dispatch = dispatch::start(cluster.clone(), current);
-        self.nodes.insert(
+        self.running.insert(
             id,
-            Node {
+            RunningMember {
                 cluster,
                 dispatch,
                 credentials,
@@ -312,28 +323,26 @@ impl Bench {
         );
     }
 
-    /// A real member releases its file locks when its process exits. Here, a stopped member holds them
-    /// until its last actor has ended.
-    async fn wait_for_history_release(&self, id: NodeId) {
+    /// A real member releases its file locks when its process exits. Here, a stopped member holds
+    /// them until its last actor exits.
+    async fn wait_for_history_release(&self, id: MemberId) {
         for name in [
             tiercel_history::DIRECTORY,
             tiercel_history::ACTIVITY_DIRECTORY,
         ] {
-            if let Ok(directory) = std::fs::File::open(self.data(id).join(name)) {
+            if let Ok(directory) = std::fs::File::open(self.data_dir(id).join(name)) {
                 wait_until("the history lock", || directory.try_lock().ok()).await;
             }
         }
     }
 
-    /// Adds a learner through a running node: creates a join token, joins with it and starts the
-    /// new node.
-    pub(crate) async fn add(&mut self, through: NodeId) -> NodeId {
-        self.add_with(through, Receivers::default()).await
+    /// Adds and starts a learner, using a join token from member `via`.
+    pub(crate) async fn add(&mut self, via: MemberId) -> MemberId {
+        self.add_with(via, Receivers::default()).await
     }
 
-    /// Invites a new member through the member `through`, lets it join, and starts it with these
-    /// receivers. Returns its ID.
-    pub(crate) async fn add_with(&mut self, through: NodeId, receivers: Receivers) -> NodeId {
+    /// Like [`Self::add`], with the given receivers.
+    pub(crate) async fn add_with(&mut self, via: MemberId, receivers: Receivers) -> MemberId {
         let expected = self.members.keys().last().unwrap() + 1;
         let name = format!("aggregator-{expected}");
         let member = new_member();
@@ -344,61 +353,63 @@ impl Bench {
             ingest,
         };
 
-        // The operation, made by the test user ada, returns a join token. With this token the new
-        // node joins and prepares its data folder.
+        // Create a join token and use it to initialize the new member's data directory.
         let token = self
-            .node(through)
+            .member(via)
             .cluster
             .operate(&ada(), add)
             .await
             .unwrap()
             .token
             .unwrap();
-        assert_eq!(token.node, expected, "ids go up and are never given twice");
-        let node = tiercel_raft::join(
-            &self.data(expected),
+        assert_eq!(
+            token.member_id, expected,
+            "member IDs should increase and never be reused"
+        );
+        let id = tiercel_raft::join(
+            &self.data_dir(expected),
             &token,
             &self.credentials(Role::Aggregator, &name),
         )
         .await
         .unwrap();
-        self.members.insert(node, member);
-        self.joined.insert(node);
-        self.start_with(node, receivers).await;
-        node
+        self.members.insert(id, member);
+        self.joined.insert(id);
+        self.start_with(id, receivers).await;
+        id
     }
 
-    /// Runs an operation through a node as an operator would, and retries until it succeeds.
-    pub(crate) async fn operate(&self, through: NodeId, operation: Operation) -> String {
-        let since = Instant::now();
+    /// Runs an admin operation on member `via`, retrying until it succeeds.
+    pub(crate) async fn operate(&self, via: MemberId, operation: Operation) -> String {
+        let started = Instant::now();
         loop {
             match self
-                .node(through)
+                .member(via)
                 .cluster
                 .operate(&ada(), operation.clone())
                 .await
             {
                 Ok(outcome) => return outcome.message,
-                Err(error) => assert!(since.elapsed() < TIMEOUT_MAX, "{operation:?}: {error:?}"),
+                Err(error) => assert!(started.elapsed() < WAIT_TIMEOUT, "{operation:?}: {error:?}"),
             }
             tokio::time::sleep(Duration::from_millis(100)).await;
         }
     }
 
-    /// Replaces the CA and all certificates while the nodes run, as described in
+    /// Rotates the CA and all certificates without downtime, as described in
     /// `docs/tasks/certificates.md`.
     pub(crate) fn rotate_certificates(&self) {
-        let folder = self.folder.path();
-        let trusted = folder.join("ca.pem");
+        let dir = self.dir.path();
+        let trusted = dir.join("ca.pem");
         let validity = Validity::days(SystemTime::now(), 2);
         let old = std::fs::read_to_string(&trusted).unwrap();
         let next = Ca::create(DEFAULT_TRUST_DOMAIN, validity).unwrap();
-        let next_files = next.save(&folder.join("next")).unwrap();
-        // All nodes first trust both CAs, then present new certificates, and then no longer trust
-        // the old CA.
+        let next_files = next.save(&dir.join("next")).unwrap();
+        // All members first trust both CAs, then present new certificates, and finally drop the old
+        // CA.
         std::fs::write(&trusted, format!("{}{old}", next.certificate_pem())).unwrap();
         self.refresh_credentials();
-        for id in self.nodes.keys() {
+        for id in self.running.keys() {
             let certificate = self
                 .tls_files(Role::Aggregator, &format!("aggregator-{id}"))
                 .certificate;
@@ -406,32 +417,35 @@ impl Bench {
         }
         self.refresh_credentials();
         std::fs::write(&trusted, next.certificate_pem()).unwrap();
-        std::fs::copy(next_files.key, folder.join("ca.key")).unwrap();
+        std::fs::copy(next_files.key, dir.join("ca.key")).unwrap();
         self.refresh_credentials();
     }
 
     fn refresh_credentials(&self) {
-        for node in self.nodes.values() {
-            assert!(node.credentials.refresh().unwrap(), "the change is noticed");
+        for member in self.running.values() {
+            assert!(
+                member.credentials.refresh().unwrap(),
+                "the credentials should have changed"
+            );
         }
     }
 
-    /// Deletes the data of all nodes, and creates a cluster of one node from a backup.
-    pub(crate) async fn restore(&mut self, node: NodeId, backup: &[u8]) {
+    /// Wipes all members and restores a single-member cluster from a backup.
+    pub(crate) async fn restore(&mut self, member_id: MemberId, backup: &[u8]) {
         for id in self.ids() {
-            if self.data(id).exists() {
+            if self.data_dir(id).exists() {
                 self.wipe(id).await;
             }
         }
-        let file = self.folder.path().join("backup");
+        let file = self.dir.path().join("backup");
         std::fs::write(&file, backup).unwrap();
         let member = Member {
-            name: format!("aggregator-{node}"),
-            ..self.members[&node].clone()
+            name: format!("aggregator-{member_id}"),
+            ..self.members[&member_id].clone()
         };
         let options = RestoreOptions {
-            data: self.data(node),
-            node,
+            data: self.data_dir(member_id),
+            member_id,
             member,
             author: ada(),
             sets_clock_back: false,
@@ -439,220 +453,222 @@ impl Bench {
         tiercel_raft::restore(&options, &file).unwrap();
     }
 
-    /// Creates a new cluster from the data of one stopped node.
-    pub(crate) async fn recover(&mut self, node: NodeId) {
-        let since = Instant::now();
-        while let Err(error) = self.try_recover(node, &self.ids(), false).await {
-            // The data folder of a killed node is locked until its last task has ended.
-            assert!(since.elapsed() < TIMEOUT_MAX, "{error:?}");
+    /// Creates a new cluster from one stopped member's data.
+    pub(crate) async fn recover(&mut self, id: MemberId) {
+        let started = Instant::now();
+        while let Err(error) = self.try_recover(id, &self.ids(), false).await {
+            // A killed member's data directory remains locked until its last task exits.
+            assert!(started.elapsed() < WAIT_TIMEOUT, "{error:?}");
             tokio::time::sleep(Duration::from_millis(50)).await;
         }
     }
 
-    /// Tries to recover once. `without` lists the lost members, and `log` is true if the log of the
-    /// node is lost too.
+    /// Makes a single recovery attempt.
     pub(crate) async fn try_recover(
         &self,
-        node: NodeId,
-        without: &[NodeId],
-        log: bool,
+        id: MemberId,
+        lost_members: &[MemberId],
+        is_log_lost: bool,
     ) -> Result<RestoreSummary, RestoreError> {
-        self.try_recover_as(&format!("aggregator-{node}"), node, without, log)
+        self.try_recover_as(&format!("aggregator-{id}"), id, lost_members, is_log_lost)
             .await
     }
 
-    /// Like [`Self::try_recover`], with the certificate of this name.
+    /// Like [`Self::try_recover`], using the certificate for `name`.
     pub(crate) async fn try_recover_as(
         &self,
         name: &str,
-        node: NodeId,
-        without: &[NodeId],
-        log: bool,
+        id: MemberId,
+        lost_members: &[MemberId],
+        is_log_lost: bool,
     ) -> Result<RestoreSummary, RestoreError> {
         let member = Member {
             name: name.to_owned(),
-            ..self.members[&node].clone()
+            ..self.members[&id].clone()
         };
         let options = RestoreOptions {
-            data: self.data(node),
-            node,
+            data: self.data_dir(id),
+            member_id: id,
             member,
             author: ada(),
             sets_clock_back: false,
         };
         let credentials = self.credentials(Role::Aggregator, name);
         let losses = Losses {
-            members: without.iter().copied().collect(),
-            log,
+            members: lost_members.iter().copied().collect(),
+            log: is_log_lost,
         };
-        tiercel_raft::recover(&options, &losses, &credentials, Arc::new(NoSink)).await
+        tiercel_raft::recover(&options, &losses, &credentials, Arc::new(NullSink)).await
     }
 
-    /// Changes a text in the snapshot of a stopped node and corrects the checksum, as if the
-    /// snapshot had been written from a wrong state.
-    pub(crate) fn falsify_snapshot(&self, id: NodeId, text: &[u8], other: &[u8]) {
-        let folder = self.snapshots(id);
-        let name = files(&folder)
+    /// Replaces a byte string in a stopped member's snapshot and fixes the checksum, as if the
+    /// snapshot had been taken from a diverged state.
+    pub(crate) fn tamper_with_snapshot(&self, id: MemberId, needle: &[u8], replacement: &[u8]) {
+        let dir = self.snapshot_dir(id);
+        let name = files(&dir)
             .into_iter()
             .find(|name| name.ends_with(".snapshot"))
             .unwrap();
-        let mut bytes = std::fs::read(folder.join(&name)).unwrap();
-        let place = bytes
-            .windows(text.len())
-            .position(|window| window == text)
+        let mut bytes = std::fs::read(dir.join(&name)).unwrap();
+        let offset = bytes
+            .windows(needle.len())
+            .position(|window| window == needle)
             .unwrap();
-        bytes[place..place + text.len()].copy_from_slice(other);
+        bytes[offset..offset + needle.len()].copy_from_slice(replacement);
         let checksum = crc32fast::hash(&bytes[12..]);
         bytes[8..12].copy_from_slice(&checksum.to_be_bytes());
-        std::fs::write(folder.join(name), bytes).unwrap();
+        std::fs::write(dir.join(name), bytes).unwrap();
     }
 
-    /// Kills a node: its tasks stop without cleanup. It cannot be started again in this process.
-    pub(crate) fn kill(&mut self, id: NodeId) {
-        drop(self.nodes.remove(&id).unwrap());
+    /// Kills a member, stopping its tasks without cleanup. It can't be restarted in this process.
+    pub(crate) fn kill(&mut self, id: MemberId) {
+        drop(self.running.remove(&id).unwrap());
     }
 
-    /// Shuts down a node, and waits until it has written its history and closed its listeners.
-    pub(crate) async fn stop(&mut self, id: NodeId) {
-        let mut node = self.nodes.remove(&id).unwrap();
-        node.stop.cancel();
-        node.submitter.drain().await;
-        node.dispatch.shutdown().await;
+    /// Shuts down a member and waits for it to flush its history and close its listeners.
+    pub(crate) async fn stop(&mut self, id: MemberId) {
+        let mut member = self.running.remove(&id).unwrap();
+        member.stop.cancel();
+        member.submitter.drain().await;
+        member.dispatch.shutdown().await;
 
-        let runtime = node.runtime.take().unwrap();
-        let cluster = node.cluster.clone();
+        let runtime = member.runtime.take().unwrap();
+        let cluster = member.cluster.clone();
         runtime
             .spawn(async move { cluster.stop().await })
             .await
             .unwrap();
 
-        let history = node.history.take();
+        let history = member.history.take();
         let exit = move || {
             if let Some(history) = history {
                 history.close();
             }
-            runtime.shutdown_timeout(TIMEOUT_MAX);
+            runtime.shutdown_timeout(WAIT_TIMEOUT);
         };
         tokio::task::spawn_blocking(exit).await.unwrap();
     }
 
-    /// Deletes the data of a stopped node.
-    pub(crate) async fn wipe(&self, id: NodeId) {
-        let data = self.data(id);
-        wait_until("the folder to be free", || {
+    /// Deletes a stopped member's data.
+    pub(crate) async fn wipe(&self, id: MemberId) {
+        let data = self.data_dir(id);
+        wait_until("the data directory to be released", || {
             std::fs::remove_dir_all(&data).ok()
         })
         .await;
     }
 
-    /// Returns a running node.
-    pub(crate) fn node(&self, id: NodeId) -> &Node {
-        &self.nodes[&id]
+    /// Returns a running member.
+    pub(crate) fn member(&self, id: MemberId) -> &RunningMember {
+        &self.running[&id]
     }
 
-    /// Returns the IDs of all nodes, running or not.
-    pub(crate) fn ids(&self) -> Vec<NodeId> {
+    /// Returns the IDs of all members, running or not.
+    pub(crate) fn ids(&self) -> Vec<MemberId> {
         self.members.keys().copied().collect()
     }
 
-    /// Returns the address of a node for agents.
-    pub(crate) fn ingest_address(&self, id: NodeId) -> &str {
+    /// Returns the address that agents connect to.
+    pub(crate) fn ingest_address(&self, id: MemberId) -> &str {
         &self.members[&id].ingest
     }
 
-    /// Returns the address of a node for other members.
-    pub(crate) fn raft_address(&self, id: NodeId) -> &str {
+    /// Returns the address that peers connect to.
+    pub(crate) fn raft_address(&self, id: MemberId) -> &str {
         &self.members[&id].raft
     }
 
-    /// Gives a stopped node new addresses, and returns those for members and for agents.
-    pub(crate) fn assign_new_addresses(&mut self, id: NodeId) -> (String, String) {
+    /// Moves a stopped member, and returns its new Raft and ingest addresses.
+    pub(crate) fn assign_new_addresses(&mut self, id: MemberId) -> (String, String) {
         let member = new_member();
         self.members.insert(id, member.clone());
         (member.raft, member.ingest)
     }
 
-    /// Waits until a running node is leader and has a quorum.
-    pub(crate) async fn leader(&self) -> NodeId {
+    /// Waits until a running member is the leader and has a quorum.
+    pub(crate) async fn leader(&self) -> MemberId {
         wait_until("a leader", || {
-            self.nodes
+            self.running
                 .iter()
-                .find(|(_, node)| node.cluster.leads().is_ok())
+                .find(|(_, member)| member.cluster.ensure_leader().is_ok())
                 .map(|(id, _)| *id)
         })
         .await
     }
 
-    /// Waits until all running nodes have applied the same state, and returns it encoded.
-    pub(crate) async fn agreed_state(&self) -> Vec<u8> {
-        wait_until("all nodes to agree", || {
-            let mut states = self.nodes.values().map(|node| node.cluster.read(encode));
+    /// Waits until all running members have the same state, and returns its encoding.
+    pub(crate) async fn converged_state(&self) -> Vec<u8> {
+        wait_until("all members to converge", || {
+            let mut states = self
+                .running
+                .values()
+                .map(|member| member.cluster.read(encode));
             let first = states.next()?;
             states.all(|state| state == first).then_some(first)
         })
         .await
     }
 
-    /// Returns the certificate with this name, which is issued on first use.
+    /// Returns the credentials for `name`, issuing a certificate on first use.
     pub(crate) fn credentials(&self, role: Role, name: &str) -> Credentials {
         Credentials::load(self.tls_files(role, name), role).unwrap()
     }
 
-    /// Issues a further certificate for an agent, which has expired a week ago.
+    /// Issues an additional agent certificate that expired a week ago.
     pub(crate) fn expired_credentials(&self, name: &str) -> Credentials {
-        let (folder, role) = (self.folder.path(), Role::Agent);
-        let mut request = request(role, name);
+        let (dir, role) = (self.dir.path(), Role::Agent);
+        let mut request = certificate_request(role, name);
         request.validity.not_after = request.validity.not_before - Duration::from_hours(7 * 24);
         request.validity.not_before -= Duration::from_hours(14 * 24);
 
-        let issued = Ca::load(folder).unwrap().issue(&request).unwrap();
-        let pair = issued.save(folder, role, "expired").unwrap();
+        let issued = Ca::load(dir).unwrap().issue(&request).unwrap();
+        let pair = issued.save(dir, role, "expired").unwrap();
         let files = TlsFiles {
-            ca: folder.join("ca.pem"),
+            ca: dir.join("ca.pem"),
             certificate: pair.certificate,
             key: pair.key,
         };
         Credentials::load(files, role).unwrap()
     }
 
-    /// Issues a certificate for a user of the API.
+    /// Issues a certificate for an API client.
     pub(crate) fn client(&self, client_role: ClientRole, name: &str) -> Credentials {
-        let (folder, role) = (self.folder.path(), Role::Client);
-        let request = request(role, name);
-        let issued = Ca::load(folder)
+        let (dir, role) = (self.dir.path(), Role::Client);
+        let request = certificate_request(role, name);
+        let issued = Ca::load(dir)
             .unwrap()
             .issue_with_role(&request, client_role)
             .unwrap();
-        issued.save(folder, role, name).unwrap();
+        issued.save(dir, role, name).unwrap();
         self.credentials(role, name)
     }
 
     fn tls_files(&self, role: Role, name: &str) -> TlsFiles {
-        let folder = self.folder.path();
-        let pair = KeyPairFiles::of(folder, role, name);
+        let dir = self.dir.path();
+        let pair = KeyPairFiles::for_peer(dir, role, name);
         if !pair.certificate.exists() {
-            Ca::load(folder)
+            Ca::load(dir)
                 .unwrap()
-                .issue(&request(role, name))
+                .issue(&certificate_request(role, name))
                 .unwrap()
-                .save(folder, role, name)
+                .save(dir, role, name)
                 .unwrap();
         }
         TlsFiles {
-            ca: folder.join("ca.pem"),
+            ca: dir.join("ca.pem"),
             certificate: pair.certificate,
             key: pair.key,
         }
     }
 
-    fn config(&self, id: NodeId) -> ClusterConfig {
+    fn config(&self, id: MemberId) -> ClusterConfig {
         ClusterConfig {
-            node: id,
-            data: self.data(id),
+            member_id: id,
+            data: self.data_dir(id),
             members: if self.joined.contains(&id) {
                 BTreeMap::new()
             } else {
-                self.founders()
+                self.initial_members()
             },
             bootstrap: !self.joined.contains(&id),
             heartbeat: self.heartbeat,
@@ -663,32 +679,32 @@ impl Bench {
         }
     }
 
-    fn founders(&self) -> BTreeMap<NodeId, Member> {
-        let is_founder = |id: &NodeId| !self.joined.contains(id);
+    fn initial_members(&self) -> BTreeMap<MemberId, Member> {
+        let is_initial = |id: &MemberId| !self.joined.contains(id);
         self.members
             .iter()
-            .filter(|(id, _)| is_founder(id))
+            .filter(|(id, _)| is_initial(id))
             .map(|(id, member)| (*id, member.clone()))
             .collect()
     }
 
-    pub(crate) fn data(&self, id: NodeId) -> PathBuf {
-        self.folder.path().join(format!("node-{id}"))
+    pub(crate) fn data_dir(&self, id: MemberId) -> PathBuf {
+        self.dir.path().join(format!("node-{id}"))
     }
 
-    /// Returns the folder with the snapshots of a node.
-    pub(crate) fn snapshots(&self, id: NodeId) -> PathBuf {
-        self.data(id).join("snapshots")
+    /// Returns a member's snapshot directory.
+    pub(crate) fn snapshot_dir(&self, id: MemberId) -> PathBuf {
+        self.data_dir(id).join("snapshots")
     }
 }
 
-impl Node {
-    /// Returns the shared configuration that this node uses.
+impl RunningMember {
+    /// Returns this member's copy of the shared configuration.
     pub(crate) fn config(&self) -> &CurrentConfig {
         self.submitter.parser().config()
     }
 
-    /// Returns the leadership from the view of this node.
+    /// Returns this member's view of who the leader is.
     pub(crate) fn leadership(&self) -> Leadership {
         self.cluster.leadership().borrow().clone()
     }
@@ -696,9 +712,12 @@ impl Node {
 
 /// Runs a test in a runtime that supports actors.
 pub(crate) fn run(test: impl Future<Output = ()>) {
-    // The aggregator raises its limit too. A thousand agents need more than the usual 1,024 files.
-    let (_, hard_limit) = getrlimit(Resource::RLIMIT_NOFILE).expect("failed to get the limit");
-    setrlimit(Resource::RLIMIT_NOFILE, hard_limit, hard_limit).expect("failed to raise the limit");
+    // Raise the open file limit, as the aggregator does. A thousand agents need more than the
+    // default of 1,024.
+    let (_, hard_limit) =
+        getrlimit(Resource::RLIMIT_NOFILE).expect("failed to get the open file limit");
+    setrlimit(Resource::RLIMIT_NOFILE, hard_limit, hard_limit)
+        .expect("failed to raise the open file limit");
 
     drop(
         tracing_subscriber::fmt()
@@ -709,7 +728,7 @@ pub(crate) fn run(test: impl Future<Output = ()>) {
     actix::System::new().block_on(test);
 }
 
-fn request(role: Role, name: &str) -> Request {
+fn certificate_request(role: Role, name: &str) -> Request {
     let validity = Validity::days(SystemTime::now(), 2);
     Request {
         role,
@@ -720,21 +739,24 @@ fn request(role: Role, name: &str) -> Request {
     }
 }
 
-/// Polls until `read_state` returns a value, and fails after [`TIMEOUT_MAX`].
+/// Polls until `read_state` returns a value. Panics after [`WAIT_TIMEOUT`].
 pub(crate) async fn wait_until<T>(what: &str, mut read_state: impl FnMut() -> Option<T>) -> T {
-    let since = Instant::now();
+    let started = Instant::now();
     loop {
-        if let Some(found) = read_state() {
-            return found;
+        if let Some(value) = read_state() {
+            return value;
         }
-        assert!(since.elapsed() < TIMEOUT_MAX, "waited too long for {what}");
+        assert!(
+            started.elapsed() < WAIT_TIMEOUT,
+            "timed out waiting for {what}"
+        );
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
 }
 
-/// Lists the files in a folder.
-pub(crate) fn files(folder: &Path) -> Vec<String> {
-    let entries = std::fs::read_dir(folder).unwrap();
+/// Lists the files in a directory.
+pub(crate) fn files(dir: &Path) -> Vec<String> {
+    let entries = std::fs::read_dir(dir).unwrap();
     entries
         .map(|entry| entry.unwrap().file_name().into_string().unwrap())
         .collect()
@@ -752,8 +774,8 @@ fn listener(address: &str) -> tokio::net::TcpListener {
     tokio::net::TcpListener::from_std(listener).unwrap()
 }
 
-/// Returns a listener whose connections have this round-trip time. A proxy listens at `address`,
-/// and forwards to the listener with a delay in each direction.
+/// Returns a listener with a simulated round-trip time. A proxy listens on `address` and forwards
+/// to the listener, adding a delay in each direction.
 fn slow_listener(address: &str, round_trip: Duration) -> tokio::net::TcpListener {
     if round_trip.is_zero() {
         return listener(address);
@@ -763,7 +785,7 @@ fn slow_listener(address: &str, round_trip: Duration) -> tokio::net::TcpListener
     tokio::spawn(async move {
         while let Ok((client, _)) = proxy.accept().await {
             tokio::spawn(async move {
-                // Simulate the round trip of the TCP handshake.
+                // Simulate the TCP handshake's round trip.
                 tokio::time::sleep(round_trip).await;
                 let Ok(server) = tokio::net::TcpStream::connect(target).await else {
                     return;
@@ -774,8 +796,8 @@ fn slow_listener(address: &str, round_trip: Duration) -> tokio::net::TcpListener
                 let (from_client, to_client) = client.into_split();
                 let (from_server, to_server) = server.into_split();
                 tokio::join!(
-                    delay(from_client, to_server, round_trip / 2),
-                    delay(from_server, to_client, round_trip / 2)
+                    copy_with_delay(from_client, to_server, round_trip / 2),
+                    copy_with_delay(from_server, to_client, round_trip / 2)
                 );
             });
         }
@@ -783,20 +805,20 @@ fn slow_listener(address: &str, round_trip: Duration) -> tokio::net::TcpListener
     backend
 }
 
-async fn delay(mut from: OwnedReadHalf, mut to: OwnedWriteHalf, time: Duration) {
-    let (sender, mut parts) = tokio::sync::mpsc::channel(1_024);
+async fn copy_with_delay(mut from: OwnedReadHalf, mut to: OwnedWriteHalf, latency: Duration) {
+    let (sender, mut chunks) = tokio::sync::mpsc::channel(1_024);
     tokio::spawn(async move {
-        let mut part = Vec::with_capacity(1 << 16);
-        while from.read_buf(&mut part).await.is_ok_and(|bytes| bytes > 0)
+        let mut chunk = Vec::with_capacity(1 << 16);
+        while from.read_buf(&mut chunk).await.is_ok_and(|bytes| bytes > 0)
             && sender
-                .send((Instant::now() + time, part.split_off(0)))
+                .send((Instant::now() + latency, chunk.split_off(0)))
                 .await
                 .is_ok()
         {}
     });
-    while let Some((due, part)) = parts.recv().await {
+    while let Some((due, chunk)) = chunks.recv().await {
         tokio::time::sleep_until(due.into()).await;
-        if to.write_all(&part).await.is_err() {
+        if to.write_all(&chunk).await.is_err() {
             break;
         }
     }

@@ -1,5 +1,5 @@
-//! Simulated people, who silence alerts and acknowledge or resolve incidents that a receiver was
-//! notified about.
+//! Simulated users who silence alerts and acknowledge or resolve incidents in response to
+//! notifications.
 
 use std::time::Instant;
 
@@ -18,16 +18,15 @@ use super::lan::Lan;
 use super::notification_checker::Subject;
 use super::up_to;
 
-/// Longest time between two actions.
-const PAUSE_MS_MAX: u64 = 3_000;
+/// The maximum interval between actions.
+const INTERVAL_MS_MAX: u64 = 3_000;
 
-/// Longest duration of a silence.
-const DURATION_MS_MAX: u64 = 10_000;
+const SILENCE_MS_MAX: u64 = 10_000;
 
-/// Acts until this time.
-pub(super) async fn live(lan: Lan, checker: InvariantChecker, busy_until: Instant) {
+/// Performs random actions until `busy_until`.
+pub(super) async fn run(lan: Lan, checker: InvariantChecker, busy_until: Instant) {
     while Instant::now() < busy_until {
-        tokio::time::sleep(up_to(PAUSE_MS_MAX)).await;
+        tokio::time::sleep(up_to(INTERVAL_MS_MAX)).await;
         let Some(leader) = lan.leader() else { continue };
         let action = match checker.findings().choose(&mut rand::rng()) {
             Some(finding) if rand::random() => acknowledge(finding),
@@ -40,23 +39,23 @@ pub(super) async fn live(lan: Lan, checker: InvariantChecker, busy_until: Instan
     }
 }
 
-/// Silences one of the first rules, on all hosts or on one.
-pub(super) fn silence(now: UnixMillis, rules: u64) -> UserAction {
-    let random = &mut rand::rng();
-    let rule = format!("rule = \"rule {}\"", random.random_range(0..rules));
-    let hostname = random
+/// Silences a random rule, either on all hosts or on one.
+pub(super) fn silence(now: UnixMillis, rule_count: u64) -> UserAction {
+    let rng = &mut rand::rng();
+    let rule = format!("rule = \"rule {}\"", rng.random_range(0..rule_count));
+    let hostname = rng
         .random::<bool>()
-        .then(|| format!("hostname = web-{}", random.random_range(1..=3)));
+        .then(|| format!("hostname = web-{}", rng.random_range(1..=3)));
     let matchers = [Some(rule), hostname]
         .iter()
         .flatten()
         .map(|text| Matcher::parse(text).unwrap())
         .collect();
     UserAction::SetSilence(Silence {
-        id: Uuid::from_u128(random.random()),
+        id: Uuid::from_u128(rng.random()),
         matchers: Matchers::new(matchers),
         starts_at: now,
-        ends_at: now.plus(up_to(DURATION_MS_MAX)),
+        ends_at: now.plus(up_to(SILENCE_MS_MAX)),
         author: "".into(),
         comment: "".into(),
         updated_at: now,
@@ -73,7 +72,7 @@ pub(super) fn acknowledge(finding: &Finding) -> UserAction {
     decide(finding, Decision::Acknowledge)
 }
 
-/// Decides about the incident of a finding. The note says what the person believes its origin to be.
+/// Returns a decision on a finding's incident. The note records the origin that the user intended.
 fn decide(finding: &Finding, decision: Decision) -> UserAction {
     let seen = finding
         .incident
@@ -81,6 +80,6 @@ fn decide(finding: &Finding, decision: Decision) -> UserAction {
     UserAction::Decide {
         incidents: Vec::from_iter(seen),
         decision,
-        note: Subject::of(&finding.alert).origin().into(),
+        note: Subject::from_alert(&finding.alert).origin().into(),
     }
 }
